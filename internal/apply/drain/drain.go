@@ -26,9 +26,10 @@ type Timers struct {
 	snapshot          *model.Snapshot // from the last Update
 	suspects          suspectNodes
 	// services holds only the Services that have a drain timeout, or a backend that is down or stalled.
-	services           map[model.ServiceName]*serviceState
+	services map[model.ServiceName]*serviceState
+	// servicesWithShares holds the Services that forward to other Services, for a TCPRoute or UDPRoute.
 	servicesWithShares map[model.ServiceName]bool
-	nextClose          model.ScheduledClose // never later than the earliest close that has not been swept
+	nextClose          model.ScheduledClose // may be too early, but is never later than the first pending close
 }
 
 // NewTimers returns Timers that track no Services yet. keepDeadNodeConns disables both rules for dead nodes.
@@ -71,9 +72,10 @@ func (t *Timers) updateService(change model.ServiceChange, node *model.Node, now
 		t.servicesWithShares[change.Name] = true
 	}
 
+	// Start tracking the backends when the Service is first seen with a drain timeout.
 	state := cmp.Or(t.services[change.Name], new(serviceState))
 	if state.timeout == nil && svc.DrainTimeout != nil {
-		atStartup := t.snapshot.Revision == 0
+		atStartup := t.snapshot.Revision == 0 // the previous snapshot is still the empty one
 		state.startTracking(change, atStartup, now)
 	}
 
@@ -88,9 +90,11 @@ func (t *Timers) updateService(change model.ServiceChange, node *model.Node, now
 // scheduleService drops the Service's obsolete timers, and updates nextClose if one of the remaining timers
 // expires earlier. It stops tracking a Service that has no drain timeout and no timers.
 func (t *Timers) scheduleService(name model.ServiceName, state *serviceState) {
+	// Forget the draining backends whose connections a sweep has already closed.
 	maps.DeleteFunc(state.draining, func(_ model.BackendKey, timer backendTimer) bool {
 		return state.drainTimeoutClose(timer).IsDue(state.sweptAt)
 	})
+	// Forget a removed backend once its node is no longer suspected of failure, or a sweep has closed its connections.
 	maps.DeleteFunc(state.down, func(_ model.BackendKey, timer backendTimer) bool {
 		_, isSuspect := t.suspects[timer.node]
 		return timer.removed && (!isSuspect || t.confirmedDeadClose(timer).IsDue(state.sweptAt))
@@ -147,11 +151,12 @@ func (t *Timers) earliestPendingClose(state *serviceState) model.ScheduledClose 
 		}
 	}
 
+	// With a drain timeout, connections to backends that are neither active nor draining expire too.
 	if state.timeout != nil {
 		consider(state.unknownBackendClose())
 	}
 	if len(state.newFrontends) > 0 {
-		// Schedule a sweep whose only purpose is to find inherited connections.
+		// The Service has new addresses. Sweep at once, only to find the connections that a deleted Service left there.
 		consider(model.ScheduledClose{Reason: model.CloseDrainTimeout, At: state.trackingSince})
 	}
 
@@ -170,12 +175,11 @@ func (t *Timers) earliestPendingClose(state *serviceState) model.ScheduledClose 
 // NextDeadline returns the time after which DueServices may return Services. It is zero if no timer is running.
 func (t *Timers) NextDeadline() time.Time { return t.nextClose.At }
 
-// DueServices returns the Services that may have connections to close. It skips held Services, which are not programmed
-// yet, because their clients would reconnect to the same backends.
+// DueServices returns the Services that may have connections to close. It skips the Services for which held returns
+// true. Those are not programmed yet, so their clients would reconnect to the same backends.
 //
 // admit is called with the namespace of each Service whose own timer has expired, and can postpone the Service by
-// returning false. The Service of a TCPRoute or UDPRoute is due whenever one of its backend Services is, without a call
-// to admit.
+// returning false.
 func (t *Timers) DueServices(
 	now time.Time, held func(model.ServiceName) bool, admit func(namespace string) bool,
 ) map[model.ServiceName]*model.Service {
@@ -187,6 +191,8 @@ func (t *Timers) DueServices(
 		}
 	}
 
+	// The Service of a TCPRoute or UDPRoute forwards to other Services (its shares). It is due whenever one of those is,
+	// without a call to admit.
 	isShareDue := func(share model.ServiceShare) bool { return due[share.Service] != nil }
 	for name := range t.servicesWithShares {
 		svc := t.snapshot.Service(name)
@@ -209,7 +215,8 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 
 		state.sweptAt = laterOf(state.sweptAt, cutoff)
 		if state.trackingSince.Before(cutoff) {
-			// From now on, drained backends are forgotten, so an unknown backend no longer proves anything.
+			// This sweep has found the connections that are older than the Service. Later sweeps cannot recognize them, because
+			// an unknown backend may then be one that was drained and forgotten.
 			state.newFrontends = nil
 		}
 	}
@@ -220,6 +227,8 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 	scheduled := t.knownBackendClose(conn.Service, conn.BackendKey)
 
+	// A backend that is neither active nor draining is no longer part of the Service. Its connections get the drain
+	// timeout too, unless they may belong to a deleted Service with the same address.
 	state := t.services[conn.Service]
 	if state.isUnknownBackend(conn.BackendKey) && !conn.Inherited {
 		viaHTTPProxy := conn.Via == model.Frontend{}
@@ -228,6 +237,7 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 		}
 	}
 
+	// The Service of a TCPRoute or UDPRoute also follows the timers of the Services that it forwards to.
 	if t.servicesWithShares[conn.Service] {
 		scheduled = scheduled.Earlier(t.sharedBackendClose(conn))
 	}
@@ -264,6 +274,7 @@ func (t *Timers) knownBackendClose(service model.ServiceName, key model.BackendK
 // the route refers to. Conntrack does not record which of them the connection went through, so it stays open as long as
 // any of them keeps the backend.
 func (t *Timers) sharedBackendClose(conn model.Connection) model.ScheduledClose {
+	// Find the latest close among the route's Services, and collect those that schedule none.
 	var latest model.ScheduledClose
 	var sharesWithoutClose []model.ServiceShare
 	for _, share := range t.snapshot.Service(conn.Service).Shares[conn.Via.PortName] {
@@ -280,9 +291,10 @@ func (t *Timers) sharedBackendClose(conn model.Connection) model.ScheduledClose 
 		}
 	}
 	if latest.Reason == "" {
-		return latest
+		return latest // no Service schedules a close
 	}
 
+	// A Service without a scheduled close keeps the connection open, but only if it has this backend.
 	for _, share := range sharesWithoutClose {
 		for backend := range share.Target.Backends(share.PortName, conn.Protocol) {
 			if backend.Addr == conn.Backend {

@@ -46,12 +46,14 @@ func laterOf(a, b time.Time) time.Time {
 // suspectNodes holds the nodes that show at least one sign of failure, by name.
 type suspectNodes map[string]failureSigns
 
-// update applies the changes between two snapshots, and reports whether the signs of any node have changed.
+// update adds, changes and removes suspects for the step from snapshot old to next. It reports whether the failure
+// signs of any node have changed.
 func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.NodeChange, now time.Time) (changed bool) {
 	if len(nodeChanges) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
 		return false
 	}
 
+	// updateNode recomputes the signs of one node. A node without any sign is no longer a suspect.
 	updateNode := func(name string) {
 		signs := s[name].afterChange(name, old, next, now)
 		if signs != s[name] {
@@ -64,6 +66,7 @@ func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.Node
 		}
 	}
 
+	// Only three groups of nodes can have signs: existing suspects, changed Nodes, and nodes that miss heartbeats.
 	for name := range s {
 		updateNode(name)
 	}
@@ -90,9 +93,9 @@ func (f failureSigns) afterChange(name string, old, next *model.Snapshot, now ti
 	deletedWhileUnknown := node == nil && oldNode != nil && oldNode.ReadyUnknown
 	switch {
 	case deletedWhileUnknown && !isPeerAlive(old, name) && !isPeerAlive(next, name):
-		f.deletedAt = now
+		f.deletedAt = now // the Node was deleted while unresponsive, which confirms that it is dead
 	case node != nil || now.Sub(f.deletedAt) > deletedNodeTTL:
-		f.deletedAt = time.Time{}
+		f.deletedAt = time.Time{} // the Node is back, or its deletion is too long ago to matter
 	}
 	return f
 }

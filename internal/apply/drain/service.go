@@ -11,10 +11,11 @@ import (
 type serviceState struct {
 	timeout       *time.Duration // the drain timeout; nil without the annotation
 	trackingSince time.Time      // when startTracking ran; the drain timeout of unknown backends starts here
-	// ownFrontends lists the frontends at which connections to unknown backends count as this Service's own.
+	// ownFrontends and newFrontends decide who owns a connection to an unknown backend, which is one that is neither
+	// active nor draining. At ownFrontends, such a connection belongs to this Service.
 	ownFrontends []model.Frontend
-	// newFrontends lists the frontends at which connections to unknown backends belong to a deleted Service. It is cleared
-	// by the first sweep.
+	// newFrontends lists the TCP frontends that the Service has just gained. A connection to an unknown backend there
+	// belongs to a deleted Service that had the address before. The first sweep clears the list.
 	newFrontends     []model.Frontend
 	timeoutChangedAt time.Time
 	active           map[model.BackendKey]*model.Backend // backends that get new connections
@@ -28,9 +29,8 @@ type serviceState struct {
 // startTracking runs when a Service is first seen with a drain timeout. It starts the timer for unknown backends, which
 // were removed before the annotation was added or before this process started.
 //
-// Conntrack does not record which Service a removed backend belonged to, and an address may still have connections from
-// its previous Service. So external addresses and new frontends count as the Service's own only at startup, when there
-// is no other way to finish a drain that is in progress.
+// It also decides at which frontends the connections to unknown backends belong to this Service. Conntrack does not
+// record that, and an address may still have connections from its previous Service.
 func (s *serviceState) startTracking(change model.ServiceChange, atStartup bool, now time.Time) {
 	s.trackingSince = now
 	s.draining = map[model.BackendKey]backendTimer{}
@@ -45,12 +45,14 @@ func (s *serviceState) startTracking(change model.ServiceChange, atStartup bool,
 		existed := change.Old != nil && slices.Contains(change.Old.Frontends, frontend)
 		switch {
 		case atStartup:
+			// Claim every frontend, because there is no other way to finish a drain that was in progress before the restart.
 			s.ownFrontends = append(s.ownFrontends, frontend)
 		case frontend.Kind.IsExternal():
-			// The owner of such connections cannot be determined.
+			// At an external address, the owner of such connections cannot be determined.
 		case existed:
 			s.ownFrontends = append(s.ownFrontends, frontend)
 		case frontend.Protocol == model.TCP:
+			// The Service has only just got this address, so such connections are older than the Service.
 			s.newFrontends = append(s.newFrontends, frontend)
 		}
 	}
@@ -58,6 +60,7 @@ func (s *serviceState) startTracking(change model.ServiceChange, atStartup bool,
 
 // updateDraining starts the drain timer of each backend that has become inactive, and stops it for each active backend.
 func (s *serviceState) updateDraining(svc *model.Service, node *model.Node, now time.Time) {
+	// Without the annotation, nothing is drained.
 	if svc.DrainTimeout == nil {
 		s.timeout = nil
 		s.active = nil
@@ -69,6 +72,7 @@ func (s *serviceState) updateDraining(svc *model.Service, node *model.Node, now 
 		s.timeoutChangedAt = now
 	}
 
+	// Backends that were active at the last update, and no longer are, start draining now.
 	active := svc.ActiveBackends(node)
 	for key, backend := range s.active {
 		if active[key] == nil {
@@ -83,11 +87,12 @@ func (s *serviceState) updateDraining(svc *model.Service, node *model.Node, now 
 	s.active = active
 }
 
-// updateDown tracks the TCP backends that are not serving. It also remembers removed backends, because a database
-// operator may move its label to another pod before the node is confirmed dead.
+// updateDown updates s.down, the TCP backends that are not serving. Removed backends stay in s.down too, because a
+// database operator may move its label to another pod before the node is confirmed dead.
 func (s *serviceState) updateDown(change model.ServiceChange, suspects suspectNodes, now time.Time) {
-	// Assume that the old backends were removed. The loops below correct this for those that still exist.
-	if change.Old != nil && len(suspects)+len(s.down) > 0 {
+	// First mark as removed every old backend that was down or on a suspect node. The loops below correct this for the
+	// backends that still exist.
+	if change.Old != nil && (len(suspects) > 0 || len(s.down) > 0) {
 		for backend := range change.Old.AllBackends() {
 			_, isSuspect := suspects[backend.NodeName]
 			if isSuspect || isDown(backend) {
@@ -102,7 +107,7 @@ func (s *serviceState) updateDown(change model.ServiceChange, suspects suspectNo
 		}
 	}
 
-	// This is a separate pass, so that a serving backend wins if its address is listed twice.
+	// Serving backends are not down. This is a separate pass, so that serving wins if an address is listed twice.
 	for backend := range change.New.AllBackends() {
 		if !isDown(backend) && len(s.down) > 0 {
 			delete(s.down, backend.Key())
@@ -147,7 +152,7 @@ func (s *serviceState) updateStalled(svc *model.Service, node *model.Node, now t
 
 		timer := backendTimer{since: now, pod: backend.Pod, node: backend.NodeName}
 		if previous := previouslyStalled[backend.Key()]; previous.node == timer.node {
-			timer.since = previous.since
+			timer.since = previous.since // already stalled, so the timer keeps running
 		}
 		s.stalled[backend.Key()] = timer
 	}
