@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Listing conntrack is expensive, so it may use only a fraction of one CPU. Each second of CPU time must be paid off
-// with the cost factor's number of seconds. After a quiet period, listings may use a burst of CPU time without waiting.
+// Listing conntrack is expensive, so it may use only a fraction of one CPU. With a cost factor of 25, one second of CPU
+// time is a debt that takes 25 seconds to pay off. A burst is the debt up to which listings need not wait.
 // docs/guides/draining.md states these numbers.
 const (
 	namespaceCostFactor = 25 // one namespace may use 4% of a CPU
@@ -33,8 +33,9 @@ func addDebt(paidAt, now time.Time, cost, costFactor time.Duration) time.Time {
 	return now.Add(debt * costFactor)
 }
 
-// lane separates the namespaces that have used little CPU time from the others. Each lane runs one listing at a time. A
-// failover thus never waits behind the listing for a flapping label, which can take seconds while the CPUs are busy.
+// lane is one of two queues for conntrack listings: one for namespaces that have used little CPU time, and one for the
+// rest. Each lane runs one listing at a time. A failover thus never waits behind the listings for a flapping pod label,
+// which can take seconds while the CPUs are busy.
 type lane int
 
 const (

@@ -44,7 +44,7 @@ type Config struct {
 	Tables            []ConnTable
 	Inherited         InheritedConns // nil without conntrack
 	KeepDeadNodeConns bool           // see drain.NewTimers
-	Paused            func() bool    // reports whether snapshots are held back, so that the timers may be outdated
+	Paused            func() bool    // reports whether updates are paused, so that the timers may be outdated
 	Log               *slog.Logger
 }
 
@@ -94,6 +94,7 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
+	// Let the sweeps continue that have been waiting for this round since Withdraw.
 	close(d.roundPublished)
 	d.roundPublished = nil
 	d.isHeld = held

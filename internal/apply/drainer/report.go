@@ -36,7 +36,7 @@ func (d *Drainer) recordClosed(conns []model.Connection, schedule map[model.Conn
 	counts := map[groupKey]int{}
 	for _, conn := range conns {
 		entry := ClosedConnection{Connection: conn, ScheduledClose: schedule[conn]}
-		entry.At = time.Now()
+		entry.At = time.Now() // replace the scheduled time with the actual one
 		closed = append(closed, entry)
 		counts[groupKey{service: conn.Service, reason: entry.Reason}]++
 	}
@@ -49,6 +49,7 @@ func (d *Drainer) recordClosed(conns []model.Connection, schedule map[model.Conn
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	// Keep only the newest entries. The clone lets the memory of the older ones be freed.
 	history := append(d.history, closed...)
 	excess := max(0, len(history)-maxHistorySize)
 	d.history = slices.Clone(history[excess:])

@@ -45,11 +45,13 @@ func (d *Drainer) Run(ctx context.Context) error {
 			break // ctx was canceled
 		}
 
+		// While updates are paused, the timers may be outdated, so close nothing.
 		if d.cfg.Paused() {
 			_ = wake.Sleep(ctx, retryDelay) // the next iteration handles cancellation
 			continue
 		}
 
+		// Start a sweep in each lane that is idle and has due Services.
 		for sweepLane := range laneCount {
 			if s := d.beginSweep(sweepLane); s != nil {
 				sweeps.Go(func() { d.runSweep(ctx, s) })
@@ -79,6 +81,7 @@ func (d *Drainer) awaitDeadline(ctx context.Context) bool {
 		deadline := d.timers.NextDeadline()
 		d.mu.Unlock()
 
+		// Without a deadline, the channel stays nil and never fires.
 		var expired <-chan time.Time
 		if !deadline.IsZero() {
 			expired = time.After(time.Until(deadline))
@@ -111,6 +114,8 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 		node:       d.timers.Snapshot().Node,
 	}
 
+	// admit accepts a namespace that is not being swept already, belongs to this lane, and has CPU budget left. It records
+	// each accepted namespace in the sweep, which later charges it for the listing.
 	postponed := false
 	admit := func(namespace string) bool {
 		inThisLane := d.budget.laneOf(namespace, now) == l
@@ -125,7 +130,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 
 	if len(s.services) == 0 {
 		if !postponed {
-			// The timer behind the deadline was stopped, so compute the next deadline.
+			// Nothing is due, so the deadline is stale. MarkSwept without Services only recomputes it.
 			d.timers.MarkSwept(nil, s.cutoff)
 		}
 		return nil
@@ -166,7 +171,7 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 		return
 	}
 
-	// Skip the Services that have become held since the sweep began.
+	// Skip the Services whose programming has failed since the sweep began.
 	d.mu.Lock()
 	isHeld := d.isHeld
 	d.mu.Unlock()
@@ -179,6 +184,7 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 	}
 	d.recordInherited(s)
 
+	// After an error, the Services stay due, so Run retries them. Wait first, while their namespaces are still blocked.
 	if err != nil {
 		d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
 		_ = wake.Sleep(ctx, retryDelay)
@@ -195,7 +201,8 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 }
 
 // awaitRound waits until the apply round in progress, if any, has reached Publish. That round may have programmed a new
-// backend, which until then looks like one that was removed long ago. It returns false if ctx is canceled.
+// backend. Until Publish updates the timers, they would mistake that backend for a removed one. awaitRound returns
+// false if ctx is canceled.
 func (d *Drainer) awaitRound(ctx context.Context) bool {
 	d.mu.Lock()
 	published := d.roundPublished
@@ -217,6 +224,7 @@ func (d *Drainer) closeDue(table ConnTable, listed []model.Connection, s *sweep)
 	schedule := map[model.Connection]model.ScheduledClose{}
 	for _, conn := range listed {
 		scheduled := d.ScheduledClose(conn)
+		// Skip Services that finishSweep has dropped from the sweep because their programming failed.
 		if scheduled.IsDue(s.cutoff) && s.services[conn.Service] != nil {
 			due = append(due, conn)
 			schedule[conn] = scheduled
@@ -238,6 +246,7 @@ func (d *Drainer) closeDue(table ConnTable, listed []model.Connection, s *sweep)
 // recordInherited saves the connections that are older than their Service, so that a restarted process leaves them
 // open.
 func (d *Drainer) recordInherited(s *sweep) {
+	// The Services may have changed since the listing, so check each connection again.
 	inherited := slices.DeleteFunc(s.inherited, func(conn model.Connection) bool {
 		return s.services[conn.Service] == nil || !d.predatesService(conn)
 	})
