@@ -20,8 +20,8 @@ type BGPSession struct {
 	BFD    string `json:"bfd,omitempty"` // "up" or "down"; empty without a BFD profile
 	// Notification describes the last NOTIFICATION message from the peer. It is kept when the session comes up again.
 	Notification string `json:"lastNotification,omitempty"`
-	// LacksFamily is true if the peer has not enabled the IP family of some routes, so that no BGP speaker could advertise
-	// them.
+	// LacksFamily is true if the peer has not enabled the IP family of some routes. No BGP speaker could advertise those
+	// routes to this peer.
 	LacksFamily bool `json:"lacksFamily,omitempty"`
 }
 

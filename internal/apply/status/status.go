@@ -149,6 +149,8 @@ func (b *Board) sortedEntriesLocked() []Entry {
 // report.
 func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 	for {
+		// Take the entries and the channel under one lock, so that no report in between is missed. updateEntry closes the
+		// channel.
 		b.mu.Lock()
 		entries := b.sortedEntriesLocked()
 		if b.changed == nil {
