@@ -34,8 +34,8 @@ func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
 	return false
 }
 
-// WithAddressRules returns a copy of a that also applies rules, after its own allowlist and denylist. As in nginx, the
-// rules have no effect if a already has an allowlist. a may be nil.
+// WithAddressRules returns a copy of a that also applies nginx's allow and deny rules, after its own allowlist and
+// denylist. As in nginx, the rules have no effect if a already has an allowlist. a may be nil.
 func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	if len(rules) == 0 || (a != nil && len(a.Allow) > 0) {
 		return a
@@ -47,8 +47,11 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	}
 	merged.Deny = slices.Clone(merged.Deny)
 
+	// In nginx, the first matching rule wins, but in AccessControl, Deny always wins. So each denied range must leave out
+	// the ranges that earlier rules have allowed.
 	var allowed []netip.Prefix
 	for _, rule := range rules {
+		// A rule without a range is "allow all" or "deny all".
 		if !rule.Range.IsValid() {
 			merged.applyCatchAllRule(rule, allowed)
 			break // later rules can never match
@@ -60,6 +63,7 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 		}
 	}
 
+	// If the rules have added no range, keep a as it is, even if it is nil.
 	if len(merged.Allow)+len(merged.Deny) == 0 {
 		return a
 	}
@@ -71,18 +75,18 @@ func (a *AccessControl) applyCatchAllRule(rule AddressRule, allowed []netip.Pref
 	allAddrs := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 	switch {
 	case rule.Allow && a.SatisfyAny:
-		a.Allow = allAddrs
+		a.Allow = allAddrs // with "satisfy any", an allowed address also skips authentication
 	case rule.Allow:
 		// An empty allowlist already admits every address.
 	case len(allowed) == 0:
-		a.Deny = allAddrs
+		a.Deny = allAddrs // "deny all" without exceptions
 	default:
-		a.Allow = allowed
+		a.Allow = allowed // "deny all" except for the ranges allowed before
 	}
 }
 
-// appendPrefixExcept appends prefixes to dst that cover all of prefix except the holes. Once dst is very long, it stops
-// splitting and appends prefixes that include their holes.
+// appendPrefixExcept appends prefixes to dst that cover all of prefix except the holes. Once dst is very long, it gives
+// up on the holes and appends the remaining prefixes whole.
 func appendPrefixExcept(dst []netip.Prefix, prefix netip.Prefix, holes []netip.Prefix) []netip.Prefix {
 	const maxPrefixes = 10_000
 
@@ -100,7 +104,7 @@ func appendPrefixExcept(dst []netip.Prefix, prefix netip.Prefix, holes []netip.P
 		return append(dst, prefix)
 	}
 
-	// Split the prefix in half, and handle each half separately.
+	// Split the prefix in half, and handle each half separately. The upper half has the first host bit set.
 	bits := prefix.Bits()
 	upperBytes := prefix.Addr().AsSlice()
 	upperBytes[bits/8] |= 0x80 >> (bits % 8)

@@ -55,6 +55,7 @@ func (s *Snapshot) LacksAgent(node string) bool {
 // compute the same result, at a cost that does not grow with the cluster. If the live agents are unknown, every agent
 // is a candidate.
 func (s *Snapshot) IsLeaderCandidate(node string) bool {
+	// The candidates are the first few live agents, in the order of their hashed node names.
 	var rank int
 	for agent := range s.agents.All() {
 		if rank == maxLeaderCandidates {
@@ -65,5 +66,5 @@ func (s *Snapshot) IsLeaderCandidate(node string) bool {
 		}
 		rank++
 	}
-	return s.Complete && rank == 0
+	return s.Complete && rank == 0 // rank is 0 only if no live agent is known
 }

@@ -109,7 +109,8 @@ func (l *LoadBalancing) BGPNotes() []string {
 				continue
 			}
 
-			// If the ConfigMap is invalid although its pools are fine, the error must be in its BGP settings.
+			// A ConfigMap holds both pools and BGP settings. If it is invalid although its pools were accepted (l.Problem is
+			// empty), the error must be in the BGP settings.
 			concernsBGP := kind != "ConfigMap" || (note.Reason == InvalidConfig && l.Problem == "")
 			if concernsBGP {
 				notes = append(notes, note.String())
@@ -119,8 +120,9 @@ func (l *LoadBalancing) BGPNotes() []string {
 	return notes
 }
 
-// AggregatePrefix returns the route to advertise for an address of the pool. The route has the given prefix length, or
-// a longer one if it would otherwise extend beyond the address's range and attract the traffic of other machines.
+// AggregatePrefix returns the route to advertise for an address of the pool. It starts with the given prefix length,
+// and narrows the route until it fits into one of the pool's ranges. A wider route would attract the traffic of other
+// machines.
 func (p *Pool) AggregatePrefix(addr netip.Addr, length int) netip.Prefix {
 	for ; length < addr.BitLen(); length++ {
 		prefix := netip.PrefixFrom(addr, length).Masked()

@@ -68,6 +68,7 @@ func ClassService(class string) ServiceName {
 	suffix := class
 	if !validClassSuffix.MatchString(class) {
 		sanitized := invalidLabelChars.ReplaceAllString(class, "-")
+		// Truncate to 39 characters, so that the whole name stays within the limit of 63.
 		suffix = fmt.Sprintf("%.39s-%08x", sanitized, crc32.ChecksumIEEE([]byte(class)))
 	}
 	return ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-" + suffix}
@@ -99,11 +100,12 @@ func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 func (s *Snapshot) ClassTargetPort(class string, port uint16) uint16 {
 	serviceName := ClassService(class)
 
+	// Find the port's targetPort, and count how often each targetPort is used across the Services of all classes.
 	var target uint16
 	useCounts := map[uint16]int{}
 	for svc := range s.ClassServices() {
 		for _, svcPort := range svc.Ports {
-			targetPort, _ := strconv.Atoi(svcPort.TargetPort)
+			targetPort, _ := strconv.Atoi(svcPort.TargetPort) // 0 for a named port
 			if svcPort.Protocol != TCP || !IsClassTargetPort(targetPort) {
 				continue
 			}

@@ -72,8 +72,8 @@ type DrainingBackend struct {
 	TimeLeft time.Duration  `json:"Left"`   // time until the open connections are closed
 }
 
-// ActiveBackends returns the backends that get new connections from the node. It includes the backends that only
-// topology hints or traffic policies exclude.
+// ActiveBackends returns the backends that may get new connections. A backend that node skips only because of topology
+// hints or a traffic policy still counts as active.
 func (s *Service) ActiveBackends(node *Node) map[BackendKey]*Backend {
 	// Frontends with the same selectionKey select the same backends.
 	type selectionKey struct {
@@ -96,10 +96,12 @@ func (s *Service) ActiveBackends(node *Node) map[BackendKey]*Backend {
 	}
 
 	for _, f := range s.Frontends {
+		// Select as for a load balancer, and without a node, so that neither hints nor the policy Local apply.
 		clusterWide := Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}
 		addBackends(clusterWide, nil)
 
-		// internalTrafficPolicy Local may fall back to a terminating backend. Load balancers go to another node instead.
+		// Add the node's own choice too. With internalTrafficPolicy Local, the node may fall back to a terminating backend
+		// although other nodes have ready ones.
 		addBackends(f, node)
 	}
 	return active

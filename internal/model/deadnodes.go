@@ -6,7 +6,7 @@ import (
 )
 
 // DeadNodes returns the sorted names of the nodes whose heartbeats no longer reach the agent on node self. It returns
-// nil if self is partitioned from most other agents, because the fault is then its own.
+// nil if self is cut off from most other agents, because the fault is then with self.
 func DeadNodes(self string, peers []Peer) (nodes []string) {
 	for _, p := range peers {
 		switch {
@@ -22,8 +22,7 @@ func DeadNodes(self string, peers []Peer) (nodes []string) {
 // WithDeadNodes returns a copy of the snapshot in which Service.DeadNodes is set for every Service with endpoints on
 // the given nodes. Only those Services get new pointers, so only they are planned again.
 //
-// s must come from a source.Builder, and last must be the previous result of WithDeadNodes. If the dead nodes have not
-// changed, the cost is proportional to the difference between the snapshots. Otherwise, all endpoints are visited once.
+// s must come from a source.Builder, and last must be the previous result of WithDeadNodes.
 func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	next := *s
 	next.deadNodes = nodes
@@ -32,6 +31,7 @@ func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 		return &next
 	}
 
+	// If the dead nodes are the same as before, visit only the changed Services. Otherwise, visit all endpoints once.
 	if slices.Equal(nodes, last.deadNodes) {
 		next.markChangedServices(last)
 	} else {
@@ -59,9 +59,10 @@ func (s *Snapshot) markAllServices(last *Snapshot) {
 	for name, svc := range s.unmarkedServices.All() {
 		marked := svc.withDeadNodes(s.deadNodes)
 		if marked == svc {
-			continue
+			continue // no ready endpoint is on a dead node
 		}
 
+		// Reuse the previous copy if neither the Service nor its dead nodes have changed.
 		lastUnmarked, _ := last.unmarkedServices.Get(name)
 		lastMarked := last.Service(name)
 		if lastUnmarked == svc && slices.Equal(lastMarked.DeadNodes, marked.DeadNodes) {
@@ -71,8 +72,8 @@ func (s *Snapshot) markAllServices(last *Snapshot) {
 	}
 }
 
-// withDeadNodes returns a copy of the Service whose DeadNodes lists the given nodes that have ready endpoints of the
-// Service or of its shares. If there are no such nodes, it returns s itself.
+// withDeadNodes returns a copy of the Service with DeadNodes set to those of deadNodes that host one of its ready
+// endpoints. If there are none, it returns s itself.
 func (s *Service) withDeadNodes(deadNodes []string) *Service {
 	var affected []string
 	collectNodes := func(svc *Service) {
@@ -83,6 +84,7 @@ func (s *Service) withDeadNodes(deadNodes []string) *Service {
 		}
 	}
 
+	// The endpoints of the Services that s forwards to (its shares) count too.
 	collectNodes(s)
 	for _, shares := range s.Shares {
 		for _, share := range shares {
@@ -118,6 +120,7 @@ func (s *Service) DeadNodeFilter(node *Node, candidates iter.Seq[*Backend]) func
 		return portKey{name: b.PortName, protocol: b.Protocol, ipv6: b.Addr.Addr().Is6()}
 	}
 	isOnDeadNode := func(b *Backend) bool {
+		// A node never treats itself as dead.
 		return slices.Contains(s.DeadNodes, b.NodeName) && (node == nil || b.NodeName != node.Name)
 	}
 

@@ -19,9 +19,9 @@ func IsAllowedUpstreamAddr(addr netip.Addr) bool {
 	case !addr.IsGlobalUnicast(), PrefixesContain(hostOnlyPrefixes, addr):
 		return false
 	case PrefixesContain(nat64Prefixes, addr):
-		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(octets[12:])))
+		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(octets[12:]))) // the last four bytes are an IPv4 address
 	case PrefixesContain(sixToFourPrefixes, addr):
-		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(octets[2:6])))
+		return IsAllowedUpstreamAddr(netip.AddrFrom4([4]byte(octets[2:6]))) // an IPv4 address follows the 2002: prefix
 	}
 	return true
 }

@@ -75,6 +75,7 @@ func (o *ObjectMeta) CompareAge(other *ObjectMeta) int {
 		return byAge
 	}
 
+	// Compare the namespaces with their slash, as in "namespace/name", so that "a-b/" sorts before "a/".
 	if o.Ref.Namespace != other.Ref.Namespace {
 		return strings.Compare(o.Ref.Namespace+"/", other.Ref.Namespace+"/")
 	}
@@ -156,8 +157,8 @@ type Gateway struct {
 	Controller string // controller of the class; empty if the class does not exist
 	Served     bool   // this process serves the Gateway
 
-	// Conditions includes Programmed only if it is false regardless of addresses and proxies. The same applies to the
-	// conditions of listeners and ListenerSets.
+	// Conditions includes Programmed only if that is certain to be false, whatever the state of addresses and proxies. The
+	// same applies to the conditions of listeners and ListenerSets.
 	Conditions   Conditions
 	Listeners    []*Listener    // the Gateway's own listeners, in spec order
 	ListenerSets []*ListenerSet // all sets that refer to the Gateway, accepted or not; oldest first
@@ -195,16 +196,16 @@ func (g *Gateway) ForwardingRoute(l *Listener) ObjectRef {
 	return ObjectRef{}
 }
 
-// GatewayService returns the name of the Service that exposes a Gateway. A hash keeps the name unique, although long
-// names are truncated and dots are replaced.
+// GatewayService returns the name of the Service that exposes a Gateway. It truncates long names and replaces dots, so
+// it appends a hash to keep the result unique.
 func GatewayService(gateway ObjectName) ServiceName {
 	name := strings.ReplaceAll(gateway.Name[:min(len(gateway.Name), 40)], ".", "-")
 	sum := crc32.ChecksumIEEE([]byte(gateway.Name))
 	return ServiceName{Namespace: gateway.Namespace, Name: fmt.Sprintf("gateway-%s-%08x", name, sum)}
 }
 
-// The range of ports on which proxies listen for Gateways. Each Gateway port gets its own target port, so the listening
-// socket identifies the Gateway of a connection, whichever Service proxy has translated the address.
+// The range of ports on which proxies listen for Gateways. Each Gateway port gets its own target port. The listening
+// socket thus identifies the Gateway of a connection, even after DNAT by another Service proxy.
 const (
 	FirstGatewayTargetPort = 28000
 	LastGatewayTargetPort  = 29999

@@ -69,8 +69,8 @@ type RouteParent struct {
 	Conditions     Conditions
 	// NamespaceRefused is true if a listener rejects the route only because of the route's namespace.
 	NamespaceRefused bool
-	// Attachments can be set even if the route is not accepted. If none of the route's rules can be applied, matching
-	// requests then get errors instead of falling through to other routes.
+	// Attachments can be set even if the route is not accepted. Requests for a route without any usable rule then get
+	// errors, instead of falling through to other routes.
 	Attachments []Attachment
 }
 

@@ -34,8 +34,8 @@ type Ingress struct {
 	Addrs          []netip.Addr // the IPs in status.loadBalancer.ingress
 	Hostnames      []string     // the hostnames in status.loadBalancer.ingress
 	Findings       Findings     // user-facing warnings about fields that package source could not use
-	// Raw is kept because annotations have a different meaning once the class is taken over. It is nil in a fallback
-	// Ingress.
+	// Raw is kept so that the annotations can be parsed again, because their meaning changes once the class is taken over.
+	// It is nil in a fallback Ingress.
 	Raw *RawIngress
 	// IgnoredAnnotations lists the ingress-nginx annotations on an Ingress whose class has a different controller. Only
 	// package inventory sets it.
@@ -59,8 +59,8 @@ type Ingress struct {
 
 	Served           bool // minato serves the class; other classes belong to other controllers
 	AllowTargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
-	// TakenOver is true if minato has taken the class over from ingress-nginx. Its users rely on the redirect from "/path"
-	// to "/path/", and on the Strict-Transport-Security header.
+	// TakenOver is true if minato has taken the class over from ingress-nginx. The Ingress then keeps two behaviors that
+	// users rely on: the redirect from "/path" to "/path/", and the Strict-Transport-Security header.
 	TakenOver bool
 	// FromOtherController is true if the class was taken over from a controller other than ingress-nginx. Paths then do
 	// not follow the rules of ingress-nginx.
@@ -310,6 +310,7 @@ func (c *Certificate) Covers(host string) bool {
 			return true
 		}
 
+		// A wildcard name covers exactly one label: *.example.com matches a.example.com, but not a.b.example.com.
 		suffix, isWildcard := strings.CutPrefix(name, "*")
 		if !isWildcard || strings.HasPrefix(host, "*") {
 			return false

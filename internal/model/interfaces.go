@@ -23,12 +23,14 @@ func (l *LANInterfaces) DownInterface(addr netip.Addr, allowed []string) (name s
 		return ""
 	}
 
+	// The candidates are the allowed interfaces whose network contains addr. If there are none, every interface in allowed
+	// is a candidate, for example a VLAN without an address.
 	isListed := func(iface LANInterface) bool { return slices.Contains(allowed, iface.Name) }
 	canAnnounce := func(iface LANInterface) bool {
 		return (allowed == nil || isListed(iface)) && PrefixesContain(iface.Networks, addr)
 	}
 	if !slices.ContainsFunc(*l, canAnnounce) {
-		canAnnounce = isListed // for example a VLAN without an address
+		canAnnounce = isListed
 	}
 
 	for _, iface := range *l {
@@ -36,7 +38,7 @@ func (l *LANInterfaces) DownInterface(addr netip.Addr, allowed []string) (name s
 			continue
 		}
 		if !iface.Down {
-			return ""
+			return "" // one working interface is enough
 		}
 		name = iface.Name
 	}

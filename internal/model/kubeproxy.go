@@ -139,15 +139,14 @@ type InterfaceMatcher struct {
 }
 
 // PodTrafficSources returns the source ranges or the incoming interfaces by which the node recognizes connections from
-// pods. If nothing is known about the cluster, it falls back to the Node's pod CIDRs. MasqueradesClusterIPs does not
-// rely on that fallback.
+// pods. Without settings for that, it falls back to the Node's pod CIDRs.
 func (n *Node) PodTrafficSources() ([]netip.Prefix, InterfaceMatcher) {
 	settings := n.KubeProxy
 	switch {
 	case settings == nil, settings.DetectLocal == LocalByNodeCIDR, !settings.hasLocalDetection():
 		return n.PodCIDRs, InterfaceMatcher{}
 	case settings.DetectLocal == LocalByBridge:
-		name, isWildcard := strings.CutSuffix(settings.BridgeInterface, "+") // the wildcard of iptables
+		name, isWildcard := strings.CutSuffix(settings.BridgeInterface, "+") // a trailing + is the wildcard of iptables
 		return nil, InterfaceMatcher{Name: name, Prefix: isWildcard}
 	case settings.DetectLocal == LocalByInterfacePrefix:
 		return nil, InterfaceMatcher{Name: settings.InterfacePrefix, Prefix: true}
@@ -169,11 +168,13 @@ func (n *Node) MasqueradesClusterIPs(ipv6 bool, scope Scope) bool {
 	case settings != nil && settings.MasqueradeAll != nil && *settings.MasqueradeAll:
 		return true
 	case settings == nil || scope == Inside:
+		// Never masquerade the node's own pods. Without kube-proxy settings, masquerade all other clients.
 		return scope == Outside
 	case !settings.hasLocalDetection():
-		return false
+		return false // the node cannot tell pods from other clients
 	}
 
+	// Pods are recognized by interface in both IP families, but by address only in a family that has a range.
 	ranges, interfaces := n.PodTrafficSources()
 	if interfaces != (InterfaceMatcher{}) {
 		return true

@@ -44,16 +44,18 @@ func (l *LoadBalancing) HasForeignStatus(svc *Service) bool {
 	case l == nil || author == AuthorMinato:
 		return false
 	case len(l.Pools) == 0:
-		// With an invalid configuration, MetalLB's address may come from the pool that has the error.
+		// minato has no pools, so the address is foreign. The exception is an address from MetalLB while the configuration is
+		// invalid, because it may come from the rejected pool.
 		return l.Problem == "" || author != AuthorMetalLB
 	case svc.LoadBalancer.Class != "": // the Service explicitly asks for minato
 		return false
 	case author == AuthorCloud:
 		return true
 	case author == AuthorMetalLB && !l.HasPoolsInOtherNamespaces:
-		return false
+		return false // minato replaces the only MetalLB, and inherits its addresses
 	}
 
+	// In all other cases, the status is minato's if one of its addresses is in a pool.
 	isInPool := func(addr netip.Addr) bool { return l.PoolByAddr(addr) != nil }
 	return !slices.ContainsFunc(svc.LoadBalancerAddrs, isInPool)
 }

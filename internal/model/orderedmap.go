@@ -80,11 +80,13 @@ func (m OrderedMap[K, V]) insertNode(n *treapNode[K, V], key K, value V, priorit
 		return &clone
 	}
 
+	// The new key belongs above n, so it becomes the root of this subtree, with the old keys on either side.
 	if hasPriorityOver(priority, key, n, m.compare) {
 		left, right := m.splitTree(n, key)
 		return &treapNode[K, V]{key: key, value: value, priority: priority, left: left, right: right}
 	}
 
+	// Otherwise, insert it further down, and copy n because its child changes.
 	clone := *n
 	if order < 0 {
 		clone.left = m.insertNode(n.left, key, value, priority)
@@ -109,6 +111,7 @@ func (m OrderedMap[K, V]) splitTree(n *treapNode[K, V], key K) (left, right *tre
 		return nil, nil
 	}
 
+	// n goes to one side with one of its subtrees. The other subtree may have keys for both sides, so split it too.
 	clone := *n
 	if m.compare(key, n.key) < 0 {
 		left, clone.left = m.splitTree(n.left, key)
@@ -151,6 +154,7 @@ func (m OrderedMap[K, V]) joinTrees(left, right *treapNode[K, V]) *treapNode[K, 
 		return right
 	case right == nil:
 		return left
+	// The root with the higher priority stays on top, and the other tree is merged into its inner subtree.
 	case hasPriorityOver(left.priority, left.key, right, m.compare):
 		clone := *left
 		clone.right = m.joinTrees(left.right, right)
@@ -201,13 +205,14 @@ func (m OrderedMap[K, V]) Diff(older OrderedMap[K, V], changed func(k K, old, ne
 	m.diffTrees(older.root, m.root, changed)
 }
 
-// diffTrees implements Diff for two subtrees that cover the same key range.
+// diffTrees calls changed, in key order, for every key that differs between two subtrees of the same key range.
 //
-// The shape of a treap depends only on its keys. So if the roots differ, the root with the higher priority cannot be in
-// the other tree, where it would be the root too. That key was added or deleted, and the other tree is split around it.
+// The shape of a treap depends only on its keys. If the two roots have different keys, the one with the higher priority
+// is therefore missing from the other tree, or it would be the root there too. diffTrees reports that key, and splits
+// the other tree around it to compare the two sides.
 func (m OrderedMap[K, V]) diffTrees(from, to *treapNode[K, V], changed func(k K, old, new V)) {
 	if from == to {
-		return
+		return // the subtree is shared, so nothing in it has changed
 	}
 
 	var zero V

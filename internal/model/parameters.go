@@ -15,8 +15,8 @@ type Parameters struct {
 	Internal        bool // see InternalParameter
 }
 
-// InternalParameter is the parameter that gives a Gateway only a ClusterIP. Releases that predate it reject every key
-// that starts with "block-". An older leader therefore stops serving such a Gateway instead of exposing it through a
+// InternalParameter is the parameter that gives a Gateway only a ClusterIP. Its name starts with "block-" because older
+// releases reject all such keys. An older leader therefore stops serving the Gateway instead of exposing it through a
 // load balancer.
 const InternalParameter = "block-external-access"
 

@@ -93,8 +93,8 @@ type Pool struct {
 	// one allows none.
 	Namespaces []string  `json:"Namespaces"`
 	Services   Selectors `json:"Services"`
-	// Advertised is true if addresses are announced on the LAN only as Advertisements allow. Otherwise, every node may
-	// announce them.
+	// Advertised is true if Advertisements decides which nodes announce the addresses on the LAN. If it is false, every
+	// node may announce them.
 	Advertised     bool               `json:"Advertised"`
 	Advertisements []L2Advertisement  `json:"Advertisements"`
 	BGP            []BGPAdvertisement `json:"BGP"`

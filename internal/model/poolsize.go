@@ -16,6 +16,7 @@ func (p *Pool) Size(ipv6 bool) int64 {
 
 		count := r.addrCount()
 		total = min(total, math.MaxInt64-count) + count // add without overflowing
+		// Subtract the addresses in the range that end in .0 or .255.
 		if !ipv6 && p.AvoidBuggyIPs {
 			first, last := ipv4ToInt(r.First), ipv4ToInt(r.Last)
 			total -= countBuggyIPs(last) - countBuggyIPs(first-1)
@@ -27,6 +28,7 @@ func (p *Pool) Size(ipv6 bool) int64 {
 // addrCount returns the number of addresses in the range, capped at math.MaxInt64.
 func (r AddrRange) addrCount() int64 {
 	first, last := r.First.As16(), r.Last.As16()
+	// A range that crosses a /64 boundary counts as unlimited.
 	if [8]byte(first[:8]) != [8]byte(last[:8]) {
 		return math.MaxInt64
 	}

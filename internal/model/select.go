@@ -128,6 +128,7 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 		return mergeShareSelections(SelectShares(svc, f, node), f.Protocol)
 	}
 
+	// Drop the candidates on dead nodes first, and record them as excluded.
 	candidates, excluded := candidateBackends(svc, f)
 	shouldAvoid := svc.DeadNodeFilter(node, slices.Values(candidates))
 	candidates = slices.DeleteFunc(candidates, func(b *Backend) bool {
@@ -138,6 +139,7 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 		return true
 	})
 
+	// With the policy Local, only this node's backends qualify. Otherwise, topology hints may narrow the choice.
 	sel := Selection{Policy: svc.EffectiveTrafficPolicy(f, scope), Excluded: excluded}
 	filter := excludeNone
 	if sel.Policy == Local {
@@ -156,7 +158,7 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 	case len(sel.Backends) > 0:
 		sel.Verdict = Forward
 	case slices.ContainsFunc(candidates, canServe):
-		sel.Verdict = Drop
+		sel.Verdict = Drop // other nodes have backends, so let the client try one of them
 	default:
 		sel.Verdict = Reject
 	}
@@ -182,6 +184,7 @@ func candidateBackends(svc *Service, f Frontend) (candidates []*Backend, exclude
 		}
 	}
 
+	// After sorting, the preferred backend of each address comes first. Keep only that one, and filter in place.
 	slices.SortFunc(candidates, compareBackends)
 	unique := candidates[:0]
 	for _, b := range candidates {
@@ -229,7 +232,7 @@ func chooseBackends(sel *Selection, candidates []*Backend, filter func(*Backend)
 		return
 	}
 
-	// No ready backend qualifies, so start over with the terminating ones.
+	// No ready backend qualifies. Discard the exclusions from the first pass, and start over with the terminating ones.
 	sel.Excluded = sel.Excluded[:alreadyExcluded]
 	for _, b := range candidates {
 		reason := filter(b)

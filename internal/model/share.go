@@ -86,14 +86,16 @@ func SelectShares(svc *Service, f Frontend, node *Node) []ShareSelection {
 func selectShareBackends(svc *Service, share ServiceShare, f Frontend, node *Node) Selection {
 	var sel Selection
 	if share.Target != nil {
+		// Select on a copy of the target Service, because only svc knows which nodes are dead.
 		target := *share.Target
 		target.DeadNodes = svc.DeadNodes
 
-		// A LoadBalancer frontend has the policy Cluster for packets from Inside.
+		// Shares always have the policy Cluster. To get it, select as for a LoadBalancer frontend and a packet from Inside.
 		frontend := Frontend{Addr: f.Addr, Protocol: f.Protocol, Kind: LoadBalancer, PortName: share.PortName}
 		sel = Select(&target, frontend, node, Inside)
 	}
 
+	// A share with weight 0 gets no connections, so report all its backends as excluded.
 	if share.Weight == 0 {
 		for _, b := range sel.Backends {
 			sel.exclude(b, ZeroWeight)
@@ -119,7 +121,7 @@ func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 		}
 	}
 
-	// Several shares may name the same Service, so each backend must be listed only once.
+	// Several shares may name the same Service. List a backend as excluded only once, and only if no share chose it.
 	listed := map[*Backend]bool{}
 	for _, b := range sel.Backends {
 		listed[b] = true
@@ -137,7 +139,7 @@ func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel.Backends = slices.CompactFunc(sel.Backends, func(a, b *Backend) bool { return a.Addr == b.Addr })
 	if len(sel.Backends) > 0 {
 		sel.Verdict = Forward
-		sel.Fallback = !anyReady
+		sel.Fallback = !anyReady // every share that forwards has only terminating backends
 	}
 	return sel
 }

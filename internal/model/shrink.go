@@ -6,8 +6,8 @@ import "maps"
 // growing while keys are added and deleted.
 type PeakSize int
 
-// ShouldShrink records the current size of the maps, and reports whether it is time to call ShrinkMap on them. That
-// takes seven deletions for each remaining key, so the amortized cost of a deletion stays constant.
+// ShouldShrink records the current size of the maps, and reports whether it is time to call ShrinkMap on them. That is
+// when they have fallen to an eighth of their peak size, so copying adds only a constant cost to each deletion.
 func (p *PeakSize) ShouldShrink(size int) bool {
 	const minPeak = 64 // smaller maps are not worth copying
 

@@ -16,7 +16,7 @@ type Snapshot struct {
 	// Complete is true once every source has been read at least once. Until then, nothing may be deleted from the kernel.
 	Complete bool
 	Node     *Node // the node whose view this is; nil in the snapshot of a source.Builder
-	// Peers lists all agents from which this node's agent has ever received a heartbeat, and itself, sorted by name.
+	// Peers lists this node's own agent, and every agent from which it has ever received a heartbeat, sorted by name.
 	Peers []Peer
 	// LoadBalancing is nil until the configuration has been read. Until then, no address may be allocated or released.
 	LoadBalancing *LoadBalancing
@@ -253,6 +253,7 @@ func Diff(old, new *Snapshot) Changes {
 	}
 
 	var changes Changes
+	// Preallocate for the Services that were certainly added, as in the initial sync.
 	minAdded := max(0, new.ServiceCount()-old.ServiceCount())
 	changes.Services = slices.Grow(changes.Services, minAdded)
 	new.services.Diff(old.services, func(name ServiceName, before, after *Service) {

@@ -193,6 +193,7 @@ func (s *Snippet) MayReject() bool {
 	}
 
 	return slices.ContainsFunc(s.Steps, func(step SnippetStep) bool {
+		// A rewrite without "break" may send the request to another location.
 		mayLeaveLocation := step.Rewrite != nil && !step.Rewrite.Break
 		return step.Return != nil || mayLeaveLocation || (step.If != nil && step.If.Then.MayReject())
 	})
@@ -291,6 +292,7 @@ func (m *VariableMap) Value(e *Expander, lookup func(variable string) string) st
 		return ""
 	}
 
+	// As in nginx, exact values come first, then address ranges or patterns, and then the default.
 	source := e.Expand(m.Source, lookup)
 	if result, ok := m.Exact[strings.ToLower(source)]; ok {
 		return e.Expand(result, lookup)
@@ -329,6 +331,7 @@ func (m *VariableMap) matchRange(source string) (Template, bool) {
 // variables from lookup.
 func (p MapPattern) expandResult(e *Expander, groups []string, lookup func(variable string) string) string {
 	return e.Expand(p.Result, func(name string) string {
+		// Find the capture group for the variable: by name, or by number for $0 to $9, the only one-character names.
 		index := p.Pattern.SubexpIndex(strings.TrimPrefix(name, SetVariablePrefix))
 		if len(name) == 1 {
 			index = int(name[0] - '0')

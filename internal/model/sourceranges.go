@@ -6,11 +6,7 @@ import (
 )
 
 // AllowedSourceRanges returns the client ranges that node n admits to frontend f, sorted and without overlaps. An empty
-// result admits every client.
-//
-// spec.loadBalancerSourceRanges applies only to load balancer addresses, and a range that covers all addresses lifts
-// the restriction. If a range contains the node, the frontend's own address is admitted too, because the node uses it
-// as the source address if it is assigned locally.
+// result admits every client. spec.loadBalancerSourceRanges applies only to load balancer addresses.
 func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 	if f.Kind != LoadBalancer {
 		return nil
@@ -23,7 +19,7 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 			continue
 		}
 		if p.Bits() == 0 {
-			return nil
+			return nil // 0.0.0.0/0 or ::/0 lifts the restriction
 		}
 		if n != nil && slices.ContainsFunc(n.Addrs, p.Contains) {
 			includesNode = true
@@ -31,6 +27,8 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		allowed = append(allowed, p.Masked())
 	}
 
+	// If the node is allowed, also allow the frontend's own address. When that address is assigned to the node, the node
+	// uses it as the source of its own connections.
 	if includesNode {
 		allowed = append(allowed, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
 	}
@@ -54,7 +52,7 @@ func (s *Snapshot) ProxyServiceAdmits(name ServiceName, client netip.Addr) bool 
 		return true
 	}
 
-	// As at the load balancer address, an IP family without ranges is open, but only if the Service has that family.
+	// If there are no ranges for the client's IP family, that family is unrestricted, provided that the Service has it.
 	isClientFamily := func(addr netip.Addr) bool { return addr.Is6() == client.Is6() }
 	isClientFamilyRange := func(p netip.Prefix) bool { return p.Addr().Is6() == client.Is6() }
 	if slices.ContainsFunc(svc.ClusterIPs, isClientFamily) && !slices.ContainsFunc(svc.SourceRanges, isClientFamilyRange) {
@@ -79,6 +77,7 @@ func DisjointPrefixes(prefixes []netip.Prefix) []netip.Prefix {
 	slices.SortFunc(prefixes, netip.Prefix.Compare)
 	var disjoint []netip.Prefix
 	for _, p := range prefixes {
+		// After sorting, a prefix follows the one that contains it, so comparing with the last result is enough.
 		if len(disjoint) == 0 || !disjoint[len(disjoint)-1].Overlaps(p) {
 			disjoint = append(disjoint, p)
 		}

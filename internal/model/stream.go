@@ -62,6 +62,8 @@ func StreamTargetPort(configs []*ProxyConfig, class string, stream Stream, inPod
 		return 0
 	}
 
+	// Assign slots to the class's streams of this protocol, in order, until this stream has one. Each stream prefers the
+	// slot given by its port modulo MaxStreams.
 	var takenSlots [MaxStreams]bool
 	for _, other := range configs[block].Streams {
 		if other.Protocol != stream.Protocol {

@@ -48,6 +48,7 @@ func (p IngressPolicy) ValidateTakeOver() error {
 		}
 	}
 
+	// In each match, element 0 is the whole line, and element 1 is its optional class.
 	for _, match := range flagLinePattern.FindAllStringSubmatch(p.TakeOverFlags, -1) {
 		if err := p.checkClassTakenOver("take-over-flag", match[0], match[1]); err != nil {
 			return err
@@ -96,10 +97,11 @@ func parseConfigMaps(list string) (map[string]ObjectName, error) {
 	for _, element := range splitList(list) {
 		class, text, hasClass := strings.Cut(element, "=")
 		if !hasClass {
-			class = ""
+			class = "" // the entry applies to all classes
 			text = element
 		}
 
+		// "none" explicitly selects no ConfigMap, and is stored as the zero name.
 		name, err := ParseObjectName(text)
 		if text == "none" {
 			name = ObjectName{}

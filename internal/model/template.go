@@ -50,7 +50,7 @@ func (e *Expander) Expand(t Template, lookup func(variable string) string) strin
 			templateBytes += len(text)
 			e.expandedBytes += len(text)
 			if templateBytes > maxTemplateBytes {
-				e.expandedBytes += maxRequestBytes // makes LimitExceeded true
+				e.expandedBytes += maxRequestBytes // one oversized template makes LimitExceeded true for the whole request
 			}
 		}
 

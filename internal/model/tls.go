@@ -268,6 +268,7 @@ func (t *HostTLS) ClientRequirement(https bool) string {
 	issuer := "a CA in Secret " + auth.Secret.String()
 	var text string
 	switch {
+	// A required subject makes an optional certificate mandatory.
 	case auth.Mode == ClientAuthRequired, auth.Mode == ClientAuthOptional && auth.Subject != nil:
 		text = ", if the client certificate is from " + issuer
 	case auth.Mode == ClientAuthOptional:
@@ -291,5 +292,5 @@ func (t *HostTLS) RefusesAll(https bool) bool {
 	if https && t.ClientAuth.RequestsCertificate() {
 		return false
 	}
-	return !t.ClientAuth.Subject.MatchString("")
+	return !t.ClientAuth.Subject.MatchString("") // without a certificate, the subject is the empty string
 }
