@@ -35,13 +35,15 @@ type grantScope struct {
 	peersArePods    bool
 }
 
-// Add allows a connection that was denied in direction d. The new policy selects only pods that are already isolated,
-// because selecting any other pod would block all its other connections.
+// Add records a rule that allows a connection which was denied in direction d.
 //
 // others holds the labels of pods in the client's namespace that must not gain access. If no selector can distinguish
 // one of them from the client, Add returns its index and adds nothing. Otherwise it returns -1.
 func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (twin int) {
 	subject, peer := d.Endpoints(c)
+
+	// Find a policy that already isolates the pod. The new policy must stay within that policy's selector, because
+	// selecting any other pod would block all its other connections.
 	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return subject.SelectedBy(p) == Yes })
 	if denied.Allowed != No || i < 0 {
 		return -1
@@ -82,8 +84,8 @@ func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	return -1
 }
 
-// excludeOtherPods returns the requirements that keep a selector for client from matching the other pods too. If one of
-// them cannot be excluded, twin is its index. Otherwise twin is -1.
+// excludeOtherPods returns extra requirements, so that a selector for client matches none of the pods with the labels
+// in others. If one of those pods cannot be excluded, twin is its index. Otherwise twin is -1.
 func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, twin int) {
 	isClientLabel := func(key string) bool {
 		_, ok := client.Labels.Known[key]
@@ -93,7 +95,7 @@ func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, 
 	for i, other := range others {
 		clientSelector := newYAMLSelector(client.Labels, exclusions).Selector
 		if other.matchSelector(clientSelector) == No {
-			continue
+			continue // the selector already excludes this pod
 		}
 
 		// Exclude the pod by a label that the client does not have.
@@ -102,7 +104,7 @@ func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, 
 		if len(keys) == 0 {
 			return nil, i
 		}
-		exclusions = append(exclusions, model.Requirement{Key: keys[0], Not: true})
+		exclusions = append(exclusions, model.Requirement{Key: keys[0], Not: true}) // the label must not exist
 	}
 	return exclusions, -1
 }
@@ -123,6 +125,7 @@ func (g *grant) setPeer(peer Endpoint, exclusions model.Selector) {
 	g.peers = newYAMLSelector(peer.Pod.Labels, exclusions)
 	rulePeer := model.PolicyPeer{Pods: g.peers.Selector}
 
+	// A pod in another namespace also needs a namespaceSelector. Keep the rule and its YAML form in step.
 	if namespace := peer.Pod.Namespace; namespace != g.namespace {
 		rulePeer.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{namespace}}}
 		g.peerLocation = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(namespace))
@@ -170,7 +173,8 @@ type policyKey struct {
 // YAML returns the policies as documents for `kubectl apply`. Each name contains a hash of the policy's spec, so that a
 // policy never overwrites a different one.
 func (b *PolicyBuilder) YAML() string {
-	rulesByPolicy := map[policyKey]map[string][]string{} // the inner maps hold the ports of each peer
+	// Group the grants by policy, and within each policy collect the ports of each peer.
+	rulesByPolicy := map[policyKey]map[string][]string{}
 	for _, key := range slices.Sorted(maps.Keys(b.grants)) {
 		if b.isRedundant(key) {
 			continue
@@ -179,6 +183,7 @@ func (b *PolicyBuilder) YAML() string {
 		g := b.grants[key]
 		peer := g.peerLocation
 		if g.peersArePods {
+			// The podSelector goes on its own line of the same list item, indented to fit policyYAML.
 			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peers.String())
 		}
 

@@ -19,7 +19,7 @@ func (e Entities) matchEntity(entity model.Entity) Tristate {
 	case model.EntityWorld:
 		return e.World
 	case model.EntitySomeOutside:
-		return min(e.World, Unknown)
+		return min(e.World, Unknown) // at best Unknown, because the exact addresses are not known
 	case model.EntityNone:
 		return No
 	case model.EntityCluster:
@@ -65,6 +65,7 @@ func MatchFQDN(pattern, name string) Tristate {
 	if !strings.HasPrefix(pattern, "**.") || extraLabels <= 0 {
 		return No
 	}
+	// Add one "*." for each extra label, to see whether a newer Cilium would match.
 	widened := strings.Repeat("*.", extraLabels) + pattern
 	return unknownIf(matchDNSGlob(widened, name))
 }
@@ -89,7 +90,7 @@ func ProxiesDNS(policies []model.NetworkPolicy, client Endpoint) bool {
 	return false
 }
 
-// OverridingPolicy returns a policy that may reverse allowed, the result of Decide, because minato cannot fully
+// OverridingPolicy returns a policy that may reverse verdict, the result of Decide, because minato cannot fully
 // evaluate one of its rules. It returns false if there is no such policy.
 func OverridingPolicy(
 	policies []model.NetworkPolicy, d Direction, c Connection, verdict Tristate,
@@ -104,6 +105,8 @@ func OverridingPolicy(
 			continue
 		}
 
+		// An unsupported rule matters if it may match and opposes the verdict: it denies a connection that may be allowed, or
+		// allows one that is denied.
 		for _, rule := range policy.UnsupportedRules {
 			contradicts := rule.Denies == (verdict != No)
 			if contradicts && c.matchesRule(rule.PolicyRule, policy.Namespace, d) != No {
@@ -111,6 +114,7 @@ func OverridingPolicy(
 			}
 		}
 
+		// Note whether the connection is allowed outright, or only for some requests, as by an HTTP rule.
 		for _, rule := range rules {
 			match := c.matchesRule(rule, policy.Namespace, d)
 			switch {
@@ -122,6 +126,7 @@ func OverridingPolicy(
 		}
 	}
 
+	// A partial rule matters only if the connection is not denied, and no other rule allows all its requests.
 	if partialIndex < 0 || fullyAllowed || verdict == No {
 		return model.NetworkPolicy{}, false
 	}

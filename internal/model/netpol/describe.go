@@ -69,6 +69,7 @@ func describePeer(peer model.PolicyPeer, namespace string) string {
 		pods += " with " + peer.Pods.String()
 	}
 
+	// Without a namespaceSelector, the peer is in the policy's own namespace.
 	if peer.Namespaces != nil {
 		selector := *peer.Namespaces
 		if len(selector) == 0 {
@@ -134,7 +135,7 @@ func missingNamespaceLabels(peer model.PolicyPeer, pod *Pod) model.Selector {
 			continue
 		}
 		if r.Key == NamespaceNameLabel {
-			return nil
+			return nil // the rule asks for another namespace by name
 		}
 		missing = append(missing, r)
 	}

@@ -29,8 +29,8 @@ func ParseMode(text string) (Mode, error) {
 	return "", fmt.Errorf("must be %s, %s or %s", Enforce, Audit, Off)
 }
 
-// InitialMode returns the mode for a cluster that does not have one yet. Existing policies are only audited, because
-// they were accepted with the promise that all traffic stays allowed.
+// InitialMode returns the mode for a cluster that does not have one yet. If the cluster already has policies, they are
+// only audited: when they were created, minato promised not to enforce them.
 func InitialMode(hasPolicies bool) Mode {
 	if hasPolicies {
 		return Audit

@@ -6,8 +6,8 @@ import (
 	"minato/internal/model"
 )
 
-// KubeRouterDeviation says why the policy engine of kube-router 2.1.0 reaches the opposite verdict from Decide for a
-// connection. It returns "" if it does not. pods must return the pods of a namespace.
+// KubeRouterDeviation explains why kube-router 2.1.0 would allow a connection that Decide denies, or the reverse. It
+// returns "" if the two agree, or if either verdict is Unknown. pods must return the pods of a namespace.
 func KubeRouterDeviation(
 	policies []model.NetworkPolicy, d Direction, c Connection, pods func(string) []model.Pod,
 ) (why string) {
@@ -17,6 +17,8 @@ func KubeRouterDeviation(
 	}
 	_, peer := d.Endpoints(c)
 
+	// Evaluate the policies as kube-router does. The callback also sets why whenever a policy deviates from the API
+	// specification.
 	kubeRouterDecision := decideWith(policies, d, c, func(policy model.NetworkPolicy) Tristate {
 		allowed, reason := c.kubeRouterAllows(policy, d, pods)
 
@@ -41,17 +43,19 @@ func KubeRouterDeviation(
 	return why
 }
 
-// kubeRouterAllows is like allowedBy, but follows kube-router's behavior and also returns the reason for a difference.
-// For example, an egress rule with an ipBlock and a named port allows nothing.
+// kubeRouterAllows reports whether kube-router allows the connection under one policy. If it applies a quirk that
+// deviates from the API specification, why describes the last such quirk. For example, an egress rule with an ipBlock
+// and a named port allows nothing.
 //
-// Two differences in kube-router's source are not modeled: ::/0 covers only 2000::/3 and fd00::/8, and pods that share
-// one named port may get each other's remaining named ports.
+// Two quirks in kube-router's source are not modeled: ::/0 covers only 2000::/3 and fd00::/8, and pods that share one
+// named port may get each other's remaining named ports.
 func (c Connection) kubeRouterAllows(
 	policy model.NetworkPolicy, d Direction, pods func(string) []model.Pod,
 ) (allowed Tristate, why string) {
 	rules, _ := d.Rules(policy)
 	_, peer := d.Endpoints(c)
 	for _, rule := range rules {
+		// Match the rule as specified. selectorMatch is like peerMatch, but ignores ipBlocks.
 		peerMatch := peer.matchesAnyPeer(rule.Peers, policy.Namespace)
 		portMatch := c.matchesAnyPort(rule.Ports)
 		selectorMatch := anyOf(rule.Peers, func(p model.PolicyPeer) Tristate {
@@ -61,16 +65,19 @@ func (c Connection) kubeRouterAllows(
 			return peer.MatchesPeer(p, policy.Namespace)
 		})
 
+		// The peer matches only through an ipBlock, and a more specific except range contains it.
 		if peerMatch == Yes && selectorMatch == No && peer.isShadowedByExcept(rule.Peers) {
 			peerMatch = No
 			why = "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
 		}
 
+		// The peer is a selected pod, and the rule has only named ports that no pod declares.
 		if selectorMatch == Yes && portMatch == No && c.hasOnlyUnresolvedPorts(policy, d, rule, pods) {
 			portMatch = Yes
 			why = "a rule allows all ports if none of its pods has one of its named ports"
 		}
 
+		// The server is not a selected pod, so kube-router does not look up named ports in it.
 		if d == Egress && selectorMatch == No {
 			actualPortMatch := c.kubeRouterEgressPortMatch(rule, policy.Namespace, pods)
 			if actualPortMatch != portMatch && peerMatch != No {
@@ -79,7 +86,7 @@ func (c Connection) kubeRouterAllows(
 			}
 		}
 
-		allowed = max(allowed, min(peerMatch, portMatch))
+		allowed = max(allowed, min(peerMatch, portMatch)) // for a Tristate, max is OR and min is AND
 	}
 	return allowed, why
 }
@@ -90,6 +97,7 @@ func (c Connection) kubeRouterAllows(
 func (c Connection) kubeRouterEgressPortMatch(
 	rule model.PolicyRule, namespace string, pods func(string) []model.Pod,
 ) Tristate {
+	// Build a stand-in server that has only the named ports which kube-router would find.
 	server := &Pod{Labels: Labels{Complete: true}}
 	hasNamedPort := slices.ContainsFunc(rule.Ports, func(port model.PolicyPort) bool { return port.Name != "" })
 	if len(rule.Peers) == 0 && hasNamedPort {
@@ -100,7 +108,7 @@ func (c Connection) kubeRouterEgressPortMatch(
 		}
 	}
 
-	c.To.Pod = server
+	c.To.Pod = server // c is a copy, so the caller's connection is unchanged
 	return c.matchesAnyPort(rule.Ports)
 }
 
@@ -123,6 +131,7 @@ func (c Connection) hasOnlyUnresolvedPorts(
 			NamespaceLabels: c.To.Pod.NamespaceLabels,
 			Labels:          Labels{Known: pod.Labels, Complete: true},
 		}}
+		// The servers of a rule are the policy's own pods for ingress, and the rule's peers for egress.
 		isServer := server.SelectedBy(policy)
 		if d == Egress {
 			isServer = server.matchesAnyPeer(rule.Peers, policy.Namespace)

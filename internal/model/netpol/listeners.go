@@ -18,6 +18,7 @@ type Listener struct {
 // ProxyPodsWithListeners is like ProxyPods, but also fills in the Listeners of each pod.
 func ProxyPodsWithListeners(s *model.Snapshot) []VirtualPod {
 	pods := ProxyPods(s.TakenOverConfigs)
+	// pods[0] is minato's own proxy. It is followed by one pod for each class that was taken over.
 	pods[0].Listeners = serviceListeners(s, model.IngressService, nil)
 	for i, config := range s.TakenOverConfigs {
 		serviceName := model.IngressService
@@ -33,6 +34,7 @@ func ProxyPodsWithListeners(s *model.Snapshot) []VirtualPod {
 // Service are the node addresses and ports on which the proxy listens.
 func serviceListeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream) []Listener {
 	svc := s.Service(name)
+	// The endpoints of a Service with a selector are real pods, which policies can match directly.
 	if svc == nil || svc.Selector != "" {
 		return nil
 	}
@@ -91,8 +93,8 @@ func (ls ProxyListeners) Lookup(addr netip.AddrPort, protocol model.Protocol) (*
 	return nil, 0
 }
 
-// Expand returns a copy of the policy with Implied egress rules for the addresses of each listener that the policy's
-// own egress rules target.
+// Expand returns a copy of the policy that can also reach the proxy at its node addresses. For each listener whose
+// virtual pod an egress rule selects, it adds Implied egress rules for the listener's addresses.
 func (ls ProxyListeners) Expand(policy model.NetworkPolicy) model.NetworkPolicy {
 	userRules := slices.Clip(policy.EgressRules) // so that append copies the caller's slice
 	policy.EgressRules = userRules
@@ -126,6 +128,7 @@ func (l proxyListener) isTargetedBy(rule model.PolicyRule, namespace string) boo
 		if peer.CIDR.IsValid() || l.pod.matchesPeer(peer, namespace) != Yes {
 			return false
 		}
+		// The peer must name the pod by a label value, or name its namespace if that is not the one of DNS.
 		targetsNamespace := !inDNSNamespace && peer.Namespaces != nil && requiresLabelValue(*peer.Namespaces)
 		return requiresLabelValue(peer.Pods) || targetsNamespace
 	})

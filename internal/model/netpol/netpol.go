@@ -87,8 +87,8 @@ type Labels struct {
 	Known          map[string]string
 	Complete       bool   // Known contains all labels
 	ServiceAccount string // pods only: the value of model.ServiceAccountLabel; empty if unknown
-	// Product is an optional hint about the unknown labels. Except for the standard Kubernetes labels, their values are
-	// assumed to contain this word, such as "dns".
+	// Product is an optional word, such as "dns", that names the application if its labels are unknown. The values of
+	// those labels are assumed to contain the word, except for the standard Kubernetes labels.
 	Product string
 }
 
@@ -98,6 +98,7 @@ func (l Labels) selectsOtherProduct(r model.Requirement) bool {
 		return false
 	}
 
+	// Of the standard Kubernetes labels, only these two say which application a pod runs.
 	namesApp := r.Key == "app.kubernetes.io/name" || r.Key == "app.kubernetes.io/instance"
 	if strings.Contains(r.Key, "kubernetes.io/") && !namesApp {
 		return false
@@ -156,7 +157,7 @@ type Endpoint struct {
 	Addrs                 netip.Prefix // the address, or the range in which the unknown address lies
 	Aliases               []*Pod       // the endpoint also matches every peer that selects one of these pods
 	OutsideNarrowerBlocks bool         // assume that the address is in no ipBlock that is narrower than Addrs
-	// AssumedRange narrows down Addrs if that covers a whole IP family.
+	// AssumedRange says whether the address is private or public, for use when Addrs covers a whole IP family.
 	AssumedRange AddrClass
 	Name         string // the DNS name by which the client found an external machine; empty if unknown
 	Entities     Entities
@@ -189,12 +190,14 @@ func (e Endpoint) SelectedBy(p model.NetworkPolicy) Tristate {
 // MatchesPeer reports whether the endpoint matches a peer of a rule. namespace is the namespace of the rule's policy.
 func (e Endpoint) MatchesPeer(peer model.PolicyPeer, namespace string) Tristate {
 	switch {
+	// For a Tristate, min is AND and max is OR. Entities and FQDNs occur only in Cilium's policies.
 	case peer.CIDR.IsValid():
 		return min(e.inIPBlock(peer), e.Entities.matchEntity(peer.Entity))
 	case peer.Entity != "":
 		return min(e.matchesName(peer.FQDN), e.Entities.matchEntity(peer.Entity))
 	}
 
+	// The peer selects pods. e.Pod may be nil, and then does not match.
 	result := e.Pod.matchesPeer(peer, namespace)
 	for _, alias := range e.Aliases {
 		result = max(result, alias.matchesPeer(peer, namespace))
@@ -335,10 +338,11 @@ func decideWith(
 ) Decision {
 	subject, _ := d.Endpoints(c)
 
-	var isolating []model.NetworkPolicy
-	isolated := No
-	anyAllows := No
-	allIsolatingAllow := Yes
+	// For a Tristate, max is OR and min is AND.
+	var isolating []model.NetworkPolicy // the policies that may isolate the pod
+	isolated := No                      // whether at least one of them selects the pod
+	allIsolatingAllow := Yes            // whether each of them allows the connection
+	anyAllows := No                     // whether any policy allows it, isolating or not
 	for _, policy := range policies {
 		_, hasDirection := d.Rules(policy)
 		selected := subject.SelectedBy(policy)
@@ -346,6 +350,7 @@ func decideWith(
 			continue
 		}
 
+		// Policies are additive, so one that certainly selects the pod and allows the connection settles it.
 		allowed := allows(policy)
 		if selected == Yes && allowed == Yes {
 			return Decision{Allowed: Yes, Policies: []model.NetworkPolicy{policy}}
@@ -360,7 +365,8 @@ func decideWith(
 	}
 
 	switch {
-	case allIsolatingAllow == Yes: // it does not matter which of them really select the pod
+	case allIsolatingAllow == Yes:
+		// Either no policy isolates the pod, or the connection is allowed whichever of them do.
 		return Decision{Allowed: Yes, Policies: isolating}
 	case isolated == Yes && anyAllows == No:
 		return Decision{Allowed: No, Policies: isolating}

@@ -31,7 +31,7 @@ var cgnatRange = netip.MustParsePrefix("100.64.0.0/10")
 func (e Endpoint) inIPBlock(peer model.PolicyPeer) Tristate {
 	if e.AssumedRange != Private {
 		excepted := anyOf(peer.Except, e.inException)
-		return min(e.inPrefix(peer.CIDR), excepted.negate())
+		return min(e.inPrefix(peer.CIDR), excepted.negate()) // for a Tristate, min is AND
 	}
 
 	// The address could be in any private range, so the result is certain only if all of them agree.

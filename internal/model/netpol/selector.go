@@ -66,7 +66,7 @@ func newYAMLSelector(l Labels, extra model.Selector) yamlSelector {
 		}
 	}
 
-	// Normalize the expressions, because two selectors that cover each other must be equal.
+	// Sort and deduplicate the expressions, so that equivalent selectors have the same text.
 	slices.Sort(selector.expressions)
 	selector.expressions = slices.Compact(selector.expressions)
 	return selector
