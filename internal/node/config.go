@@ -35,8 +35,8 @@ type Config struct {
 
 	Collectors   []prometheus.Collector // additional metrics
 	MetricsAddrs []netip.Addr           // where to serve /metrics; nil: the node's addresses and loopback
-	// HealthOnAllAddrs serves /healthz and /livez at every address of the machine, as kube-proxy does, and not only at
-	// those of Node. MetricsAddrs must be set then.
+	// HealthOnAllAddrs serves /healthz and /livez at every address of the machine, as kube-proxy does, instead of only at
+	// Node.Addrs. It requires MetricsAddrs.
 	HealthOnAllAddrs bool
 	HealthPort       uint16 // 0: model.HealthPort
 	// CheckReady is an additional check for /readyz. It may be nil.
@@ -96,6 +96,6 @@ type IngressConfig struct {
 	Dial        func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// BaseMemory is the memory that an agent or a pod needs in a small cluster. The rest of its limit is for proxied
-// requests.
+// BaseMemory is the memory, in bytes, that an agent or a pod needs in a small cluster. The rest of the container's
+// memory limit is available for proxied requests.
 const BaseMemory = 64 << 20

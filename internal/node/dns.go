@@ -34,8 +34,8 @@ type DNSConfig struct {
 	Log     *slog.Logger
 
 	Zone dns.Zone // the cluster's own names
-	// Port, if set, makes the server an endpoint of the DNS Service, which listens on this port of the node's own
-	// addresses. If it is 0, the server listens on port 53 of the Service's ClusterIPs (Zone.NameserverAddrs).
+	// Port, if set, is the port on which the server listens at the node's own addresses, as an endpoint of the DNS
+	// Service. If Port is 0, the server listens on port 53 of that Service's ClusterIPs (Zone.NameserverAddrs).
 	Port uint16
 	// AllowedClients restricts who may send queries; empty allows everyone. With Port, nodes and pods are always allowed.
 	AllowedClients []netip.Prefix
@@ -49,8 +49,8 @@ type DNSConfig struct {
 	PodsSynced func() bool                       // reports whether PodExists has finished its initial sync
 }
 
-// DNS is the DNS server of a node. It is created before the Node, because it works without the API: after a crash, pods
-// keep sending queries, and get the records that the previous process saved.
+// DNS is the DNS server of a node. It is created before the Node, because it must work without the Kubernetes API.
+// After a crash, it answers from the records that the previous process saved.
 type DNS struct {
 	cfg        DNSConfig
 	listenAddr netip.AddrPort  // the first of the addresses that it listens on
@@ -75,6 +75,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		return nil, err
 	}
 
+	// By default, the server listens on port 53 of the DNS Service's ClusterIPs.
 	serverCfg := dnsserver.Config{
 		Netns:           ns,
 		Addrs:           cfg.Zone.NameserverAddrs,
@@ -88,11 +89,12 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		Settings:        defaults,
 		HostAddrs:       cfg.HostAddrs,
 		CheckConfigured: d.checkConfigured,
-		// The host cannot reach these ranges. All other upstreams are queried from its namespace.
+		// Upstreams in these ranges are unreachable from the host. All others are queried from the host's namespace.
 		ClusterCIDRs: cfg.Zone.ReverseCIDRs,
 	}
 	if cfg.Port != 0 {
-		// The LAN can reach the node's addresses, so clients are checked. The node serves the metrics.
+		// Listen on the node's own addresses instead. The LAN can reach them, so the server must recognize the cluster's
+		// clients. It needs no metrics port, because the node serves its metrics.
 		d.clients = newClusterClients(cfg.Node)
 		serverCfg.Addrs = cfg.Node.Addrs
 		serverCfg.AddrsExist = true
@@ -125,6 +127,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		return nil, fmt.Errorf("create the folder of node %s: %w", cfg.Node.Name, err)
 	}
 
+	// Load what the previous process saved: the records and the Corefile if that is safe, or else only the Corefile.
 	if d.canRestoreNames() {
 		d.restored = d.lastGood.Restore() && d.corefile.Problem() == ""
 	} else {
@@ -142,11 +145,12 @@ func (d *DNS) canRestoreNames() bool {
 		return false // the previous process is more up to date, and answers until this one has synced
 	}
 
+	// The saved ClusterIPs work only if the nftables rules of the previous process are still in the kernel.
 	programmed, err := kernel.HasTables(netns.FromPath(d.cfg.Node.Netns))
 	if err != nil {
 		d.cfg.Log.Warn("cannot read nftables; no names are known until the API is up", "error", err)
 	}
-	return err == nil && programmed // the saved ClusterIPs are still programmed
+	return err == nil && programmed
 }
 
 // corefileEnv returns the facts about this machine that are needed to interpret a Corefile.
@@ -163,8 +167,8 @@ func (d *DNS) corefileEnv() corefile.Environment {
 	}
 }
 
-// publishers returns the components that receive each snapshot. The Corefile comes first: new options make the table
-// recompute all records, so in any other order a start would hold them twice in memory.
+// publishers returns the components that receive each snapshot. The Corefile comes first, because its options make the
+// table recompute all records. If the table came first, it would hold every record twice in memory at startup.
 func (d *DNS) publishers() []apply.Publisher {
 	return []apply.Publisher{d.corefile, d.table, d.lastGood}
 }
@@ -174,7 +178,8 @@ func (d *DNS) publishers() []apply.Publisher {
 func (d *DNS) checkConfigured() error {
 	ready, reason := d.table.Ready()
 	if d.cfg.InPod && !d.restored && !ready {
-		return errors.New(reason) // a container that has restarted may still be an endpoint
+		// A restarted container may still be an endpoint of the DNS Service, but it has no records to answer with yet.
+		return errors.New(reason)
 	}
 
 	switch {
@@ -183,9 +188,11 @@ func (d *DNS) checkConfigured() error {
 	case !d.corefile.HasSynced():
 		return errors.New("the Corefile has not been read")
 	case d.cfg.InPod:
-		return errInvalidCorefile // other pods answer meanwhile
+		return errInvalidCorefile // the other DNS pods answer until the Corefile is fixed
 	}
-	return nil // a node receives queries in any case, so it at least answers for cluster names
+
+	// The Corefile is invalid, but the node receives queries anyway, so it should at least answer for cluster names.
+	return nil
 }
 
 var errInvalidCorefile = errors.New("the Corefile has an error; see the Events of its ConfigMap")

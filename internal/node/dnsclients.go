@@ -35,6 +35,7 @@ func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func
 		return nil
 	}
 
+	// lastSnapshot is nil at first, and Diff then reports every node as new.
 	changed := model.Diff(m.lastSnapshot, next).NodeAddrsChanged() ||
 		!slices.Equal(clusterCIDRs(m.lastSnapshot), clusterCIDRs(next))
 	m.lastSnapshot = next
@@ -70,6 +71,7 @@ type prefixSet struct {
 	prefixes      map[netip.Prefix]bool
 }
 
+// newPrefixSet returns a set of the given prefixes, plus a single-address prefix for each of addrs.
 func newPrefixSet(addrs []netip.Addr, prefixes []netip.Prefix) *prefixSet {
 	set := &prefixSet{prefixes: make(map[netip.Prefix]bool, len(addrs)+len(prefixes))}
 	add := func(p netip.Prefix) {

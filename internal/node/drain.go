@@ -16,6 +16,7 @@ func (n *Node) openDrainer() {
 		drainerCfg.Tables = append(drainerCfg.Tables, n.ingress.BackendConns())
 	}
 
+	// With a dataplane, the Drainer also resets the connections in conntrack.
 	if n.dataplane != nil {
 		resetter := reset.New(reset.Config{
 			Netns:         n.netns,
@@ -26,6 +27,8 @@ func (n *Node) openDrainer() {
 		drainerCfg.Tables = append(drainerCfg.Tables, resetter)
 		n.addComponent("resets", resetter.Run)
 
+		// Inherited connections belong to a deleted Service whose address was reused, and must stay open. The list is usable
+		// even after an error.
 		inherited, err := reset.OpenInherited(n.netns, n.dataplane)
 		if err != nil {
 			n.cfg.Log.Warn("cannot read which connections belong to deleted Services; they may be reset", "error", err)
@@ -53,6 +56,7 @@ func (n *Node) Ended() (entries []flows.ConntrackEntry) {
 	}
 
 	for _, closed := range n.drainer.History() {
+		// Connections of the HTTP proxy have no frontend, and are not conntrack flows.
 		if closed.Frontend.IsValid() {
 			entries = append(entries, flows.ConntrackEntry{
 				Protocol:   closed.Protocol,

@@ -17,11 +17,13 @@ import (
 // Their rules stay in the kernel after Close.
 func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	cfg := n.cfg
+	// Commit through the dataplane if there is one, so that it does not mistake these nftables changes for drift.
 	var commit func(*nfnl.Batch) error
 	if cfg.Dataplane != nil {
 		commit = n.Commit
 	}
 
+	// The relay and direct server return share one path to the other nodes.
 	path, err := pass.New(pass.Config{
 		Node:             cfg.Node,
 		Commit:           commit,
@@ -35,7 +37,8 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	n.closers = append(n.closers, path.Close)
 	n.addComponent("path to other nodes", path.Run)
 
-	// A node that was just added to `minato up` has no previous rules, even though its process replaces an older one.
+	// Check whether an earlier process served this node. A node that was just added to `minato up` has no tables yet, even
+	// though this process replaces an older one.
 	hasTables, err := kernel.HasTables(n.netns)
 	if err != nil {
 		return nil, err

@@ -57,8 +57,8 @@ type Node struct {
 	health    *healthserver.Server
 }
 
-// component is a goroutine that runs as long as the Node. If it serves clients, it runs until the next process takes
-// over.
+// component is a background task of the Node. A task with servesClients runs until the next process takes over its
+// sockets.
 type component struct {
 	name          string
 	servesClients bool
@@ -85,7 +85,8 @@ type pipeline struct {
 	metrics     []prometheus.Collector
 }
 
-// buildComponents creates the enabled components, and the loop that applies each snapshot to them.
+// buildComponents creates the enabled components, and the loop that applies each snapshot to them. The loop calls the
+// components in the order in which they are added here.
 func (n *Node) buildComponents() error {
 	cfg := &n.cfg
 	p := &pipeline{metrics: []prometheus.Collector{
@@ -130,10 +131,12 @@ func (n *Node) buildComponents() error {
 		p.programmers = append(p.programmers, hookedDataplane{n.dataplane, cfg.Dataplane.BeforeProgram})
 		p.metrics = append(p.metrics, n.dataplane)
 	}
+	// openLANAnnouncers has created n.dsr if addresses can move between nodes.
 	if n.dsr != nil {
 		p.programmers = append(p.programmers, n.dsr)
 	}
 
+	// On a machine with its own CNI plugin, iptables may drop Service traffic, so add rules that accept it.
 	if cfg.Dataplane != nil && cfg.Dataplane.Settings != nil {
 		openings, err := firewall.New(n.netns, n.dataplane.Commit, cfg.Log)
 		if err != nil {
@@ -144,6 +147,7 @@ func (n *Node) buildComponents() error {
 		n.addComponent("firewall", openings.Run)
 	}
 
+	// The drainer comes after the proxy, so that new backends are in use before it closes any connection.
 	if cfg.Dataplane != nil || cfg.Ingress != nil {
 		n.openDrainer()
 		p.publishers = append(p.publishers, n.drainer)
@@ -177,7 +181,7 @@ func (n *Node) openHealthServer(progress *apply.Progress, metrics []prometheus.C
 	cfg := &n.cfg
 	addrs := cfg.Node.Addrs
 	if cfg.HealthOnAllAddrs {
-		addrs = nil
+		addrs = nil // the server then listens on all addresses
 	}
 
 	n.health = healthserver.New(healthserver.Config{
@@ -232,6 +236,7 @@ func (n *Node) openDataplane() (err error) {
 		return err
 	}
 
+	// Services that the node serves itself, such as DNS, get no rules.
 	n.dataplane.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
 	n.addComponent("flows", n.dataplane.Run)
 	if cfg.LocalhostNodePorts {
@@ -262,6 +267,7 @@ func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 		announcers = append(announcers, packetRelay)
 	}
 
+	// Start one speaker for the node's first IPv4 address, and one for its first IPv6 address.
 	for _, addr := range []netip.Addr{cfg.Node.Addr(false), cfg.Node.Addr(true)} {
 		if !addr.IsValid() {
 			continue
@@ -319,6 +325,7 @@ func (n *Node) eventRecorder(reason string) func([]model.ServiceName, string) {
 	}
 }
 
+// openIngress creates the HTTP proxy, and registers it for Start.
 func (n *Node) openIngress() error {
 	cfg := n.cfg.Ingress
 	certificate, err := proxy.LoadOrCreateCertificate(cfg.DefaultCertificateFile)
@@ -356,8 +363,9 @@ func (n *Node) openIngress() error {
 // StartFunc starts a component: f runs until its context ends.
 type StartFunc func(name string, f func(context.Context) error)
 
-// Start starts all components except DNS, which has its own Start. It uses serve for the components that serve clients.
-// They should run until the next process has taken over their sockets.
+// Start starts all components except DNS, which has its own Start. It passes the components that serve clients to
+// serve, and all others to run. serve should keep a component running until the next process has taken over its
+// sockets.
 func (n *Node) Start(run, serve StartFunc) {
 	for _, c := range n.components {
 		if c.servesClients {
@@ -386,8 +394,8 @@ func (n *Node) SetMuted(muted bool) {
 	}
 }
 
-// SetLeaving withdraws the BGP routes of a node that is about to stop, and waits for that. With false, it advertises
-// them again.
+// SetLeaving(true) withdraws the BGP routes of a node that is about to stop, and waits until that is done.
+// SetLeaving(false) advertises the routes again.
 func (n *Node) SetLeaving(leaving bool) {
 	if n.bgp != nil {
 		n.bgp.SetLeaving(leaving)

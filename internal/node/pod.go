@@ -35,8 +35,8 @@ type Pod struct {
 	processSettings atomic.Pointer[corefile.ProcessSettings] // never nil
 }
 
-// NewPod creates a Pod. Call Start to run it. cfg.Node has the pod's addresses but no name, because its clients are on
-// all nodes.
+// NewPod creates a Pod. Call Start to run it. cfg.Node must have the pod's addresses but no name, because the pod
+// serves clients on all nodes.
 //
 // Only the first of cfg.MetricsAddrs is used. Without one, metrics are served on all addresses, or in the controller
 // only on loopback.
@@ -47,9 +47,11 @@ func NewPod(cfg Config) (*Pod, error) {
 
 	metrics := prometheus.NewRegistry()
 	metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+		// The node name is empty in a pod.
 		cfg.Board.Collector(""), status.QuarantineCollector(cfg.Source.Current), status.BuildInfoCollector())
 	metrics.MustRegister(cfg.Collectors...)
 
+	// A pod runs either DNS or the HTTP proxy. The controller's pod runs neither.
 	var publishers []apply.Publisher
 	if d := cfg.DNS; d != nil {
 		publishers = append(d.publishers(), d.clients)
@@ -92,14 +94,15 @@ func (readinessPublisher) Name() string { return "readiness" }
 
 func (readinessPublisher) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
-// Publish also requires a valid Corefile, because a new pod has no earlier one to fall back to. A rollout with an
-// invalid Corefile therefore keeps the old pods.
+// Publish marks the Pod as synced once it has what it needs to serve. A DNS pod needs a valid Corefile, because a new
+// pod has no earlier one to fall back to. A rollout with an invalid Corefile therefore keeps the old pods.
 func (r readinessPublisher) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	complete := next.Complete
 	if r.node.ingress != nil {
 		complete = next.IngressesSynced && next.GatewayAPI.Synced
 	}
 	if d := r.node.cfg.DNS; d != nil {
+		// Also pick up the Corefile's lameduck period and probe addresses.
 		process := d.corefile.ProcessSettings()
 		r.processSettings.Store(&process)
 		complete = d.corefile.HasValidConfig()
@@ -144,6 +147,7 @@ const livenessTimeout = time.Minute
 // probeMux serves the liveness and readiness probes, at both the agent's paths and CoreDNS's.
 func (p *Pod) probeMux() *http.ServeMux {
 	live := func(w http.ResponseWriter, _ *http.Request) {
+		// The pod is stuck if a change has been pending for too long. A slow initial sync does not count.
 		waitingSince, appliedAt := p.progress.Times()
 		if !appliedAt.IsZero() && !waitingSince.IsZero() && time.Since(waitingSince) > livenessTimeout {
 			http.Error(w, "changes are no longer applied", http.StatusServiceUnavailable)
@@ -174,32 +178,36 @@ func (p *Pod) probeMux() *http.ServeMux {
 // httpAddresses returns the addresses at which the Pod answers probes. The value is true where it also serves metrics.
 func (p *Pod) httpAddresses() map[string]bool {
 	cfg := &p.node.cfg
-	host := ""
-	port := model.MetricsPort
+	metricsHost := "" // empty means all addresses
 	if len(cfg.MetricsAddrs) > 0 && !cfg.MetricsAddrs[0].IsUnspecified() {
-		host = cfg.MetricsAddrs[0].String()
+		metricsHost = cfg.MetricsAddrs[0].String()
 	}
 
-	if cfg.DNS == nil && cfg.Ingress == nil { // the controller uses the host network, where the agent has the usual ports
+	// The controller shares the host network with the agent, so it has a port of its own. It listens on all addresses
+	// only if that was requested, and otherwise on loopback and on metricsHost.
+	if isController := cfg.DNS == nil && cfg.Ingress == nil; isController {
 		port := strconv.Itoa(model.ControllerPort)
-		if len(cfg.MetricsAddrs) > 0 && host == "" {
+		if len(cfg.MetricsAddrs) > 0 && metricsHost == "" {
 			return map[string]bool{":" + port: true}
 		}
-		return map[string]bool{"127.0.0.1:" + port: true, net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port): true}
+		return map[string]bool{"127.0.0.1:" + port: true, net.JoinHostPort(cmp.Or(metricsHost, "127.0.0.1"), port): true}
 	}
 
+	healthPort := strconv.Itoa(model.HealthPort)
+	metricsPort := strconv.Itoa(model.MetricsPort)
 	if cfg.DNS != nil {
-		port = model.DNSMetricsPort
+		metricsPort = strconv.Itoa(model.DNSMetricsPort)
+	}
+	addrs := map[string]bool{
+		":" + healthPort: false,
+		net.JoinHostPort(metricsHost, metricsPort): true,
 	}
 
-	addrs := map[string]bool{
-		":" + strconv.Itoa(model.HealthPort):       false,
-		net.JoinHostPort(host, strconv.Itoa(port)): true,
-	}
+	// The Corefile may name further addresses. They serve metrics too, unless metrics are restricted to one host.
 	for _, address := range p.processSettings.Load().HTTPAddrs {
-		_, probePort, _ := net.SplitHostPort(address) // package corefile has checked it
-		if probePort != strconv.Itoa(port) && probePort != strconv.Itoa(model.HealthPort) {
-			addrs[address] = host == ""
+		_, port, _ := net.SplitHostPort(address) // package corefile has validated the address
+		if port != metricsPort && port != healthPort {
+			addrs[address] = metricsHost == ""
 		}
 	}
 	return addrs
@@ -212,8 +220,9 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 	defer servers.Wait()
 
 	stopByAddr := map[string]context.CancelFunc{}
-	listenFailed := map[string]bool{}
+	listenFailed := map[string]bool{} // so that repeated failures are logged only once
 	for {
+		// The addresses can change with the Corefile. Stop the servers that are no longer wanted.
 		desired := p.httpAddresses()
 		for address, stop := range stopByAddr {
 			if _, ok := desired[address]; !ok {
@@ -222,6 +231,7 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			}
 		}
 
+		// Start the missing servers. Sockets.Listener reuses the socket of the previous process, if there is one.
 		for address, withMetrics := range desired {
 			if stopByAddr[address] != nil {
 				continue

@@ -22,6 +22,7 @@ func (d *DNS) serveProbes(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
 
+	// These ports are free only if the server listens on the DNS Service's ClusterIPs, in a namespace of its own.
 	if d.cfg.Port == 0 && !d.cfg.SharedNetns {
 		health, ready := http.NewServeMux(), http.NewServeMux()
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
@@ -48,7 +49,7 @@ func (d *DNS) handleReady(w http.ResponseWriter, _ *http.Request) {
 func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) {
 	ns := netns.FromPath(d.cfg.Node.Netns)
 	freeBind := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
-		// The DNS server may not have added the address yet.
+		// IP_FREEBIND allows binding to an address that the DNS server has not added to the interface yet.
 		controlErr := c.Control(func(fd uintptr) {
 			err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1)
 		})
@@ -62,6 +63,7 @@ func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) 
 		return l, err
 	}
 
+	// Reuse the previous process's socket of this name, or else open a new one.
 	l, err := d.cfg.Sockets.Listener("dns/"+ns.String()+"/tcp/"+at.String(), listen)
 	if err == nil {
 		err = graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)

@@ -93,8 +93,8 @@ func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	return n.ingress.ListenPorts()
 }
 
-// IngressPortsKnown reports whether the HTTP proxy has decided which ports it listens on. The previous process must not
-// exit before that, or its ports would be closed.
+// IngressPortsKnown reports whether the HTTP proxy has decided which ports it listens on. During an upgrade, the
+// previous process must keep running until then, or its ports would be closed.
 func (n *Node) IngressPortsKnown() bool {
 	_, known := n.IngressPorts()
 	return known && (n.ingress == nil || n.ingress.GatewaysSynced())
@@ -164,15 +164,16 @@ func (n *Node) UnannouncedReason(a netip.Addr) string {
 	return ""
 }
 
-// ReadFrontend reads the kernel's state of a frontend for one client.
+// ReadFrontend reads the kernel's state of a frontend for one client, along with the Service's draining backends.
 func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
 	key := nftables.Key{Scope: f.Scope, Addr: f.Addr.Addr(), Protocol: f.Protocol, Port: f.Addr.Port()}
 	var self *model.Node
+	// Only minato-agent has kube-proxy settings. It returns a copy of its Node with them, for explain.
 	if settings := n.cfg.Dataplane.Settings; settings != nil {
 		self = new(*n.Snapshot().Node)
 		self.KubeProxy = settings
 		if f.NodePort {
-			key = key.WithUnspecifiedAddr()
+			key = key.WithUnspecifiedAddr() // the agent stores NodePorts under 0.0.0.0 or ::
 		}
 	}
 
@@ -238,6 +239,7 @@ func (n *Node) WriteView(w io.Writer, view string, q controlsocket.Query) error 
 	return v.WriteText(w)
 }
 
+// buildView collects the data for one view of `minato show`. It fails if the node does not run the view's component.
 func (n *Node) buildView(view string, service model.ServiceName) (show.View, error) {
 	lacksComponent := map[string]bool{
 		"nftables":    n.dataplane == nil,
@@ -286,7 +288,8 @@ func (n *Node) Diff(ctx context.Context) ([]string, error) {
 	return append(lines, more...), err
 }
 
-// connectionCounters reads the kernel's connection counters.
+// connectionCounters reads the kernel's connection counters of a Service, and converts them for `minato show`. It
+// returns the rows that it has even after an error.
 func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionCounters, error) {
 	pools, err := n.dataplane.ReadConnectionCounts(service)
 	rows := []show.ConnectionCounters{}
@@ -307,6 +310,7 @@ func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionC
 
 		for _, endpoint := range pool.Endpoints {
 			counter := show.EndpointCounter{Address: endpoint.Addr}
+			// In a large table, not every endpoint has a counter. Forwarded then stays nil.
 			if endpoint.Counted {
 				counter.Forwarded = &endpoint.Forwarded
 			}
@@ -328,6 +332,7 @@ func (n *Node) Flows(ctx context.Context, yield func(flows.ConntrackEntry) error
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, protocol := range []model.Protocol{model.TCP, model.UDP, model.SCTP} {
+			// The dump cannot be aborted, so after an error from yield, the remaining flows are skipped.
 			var yieldErr error
 			err := conn.Flows(family, uint8(protocol), func(f nfnl.Flow) {
 				if yieldErr == nil {
