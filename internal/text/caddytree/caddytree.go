@@ -67,14 +67,18 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 		return nil, err
 	}
 
+	// If the Corefile imports *.server files itself, nothing is left to add.
 	if slices.ContainsFunc(p.tree.Imports, importsServerFiles) {
 		return &p.tree, nil
 	}
 
+	// Otherwise, continue as if it ended with "import *.server".
 	if err := p.expandImport(Position{File: MainFile, LineNumber: 1}, "*.server"); err != nil {
 		return nil, err
 	}
 
+	// expandImport has recorded that import as the last of Imports, unless the pattern named a snippet. The user did not
+	// write it, so move its files to ImplicitImports.
 	if _, isSnippet := p.snippets["*.server"]; !isSnippet {
 		last := len(p.tree.Imports) - 1
 		p.tree.ImplicitImports = p.tree.Imports[last].Files
@@ -116,10 +120,10 @@ func (p *parser) parseServerBlocks() error {
 	for {
 		t, ok, err := p.startLine()
 		switch {
-		case !ok:
+		case !ok: // the end of the text, or an invalid import
 			return err
 		case t.text == "}" && len(p.pending) == 1 && len(p.tree.Servers) > 0:
-			p.take() // CoreDNS takes a surplus } at the very end for a zone, which does no harm
+			p.take() // CoreDNS reads a surplus } at the very end as a zone name, so tolerate it
 		case t.text == "}":
 			return t.Errorf("unexpected }: it closes no block")
 		default:
@@ -148,15 +152,16 @@ func (p *parser) parseServerBlock(block *Line) error {
 	case len(block.Words) == 0:
 		return block.Errorf("this server block has no zone")
 	case len(block.Words) == 1 && hasBraces && strings.HasPrefix(zones, "(") && strings.HasSuffix(zones, ")"):
-		return p.parseSnippet(block, zones[1:len(zones)-1])
+		return p.parseSnippet(block, zones[1:len(zones)-1]) // "(NAME) {" defines a snippet
 	case !hasMore:
 		return block.Errorf("%q is not a server block: a { is missing", zones)
 	}
 
 	p.tree.Servers = append(p.tree.Servers, block)
-	closed, err := p.parseBlock(block, 0)
+	closed, err := p.parseBlock(block, 0) // the lines at depth 0 are the directives
 
-	// At the end of the text, CoreDNS also accepts the } of the last directive for that of the server block.
+	// An opened block must be closed. However, at the end of the text, CoreDNS lets the } of the last directive close the
+	// server block too.
 	if err == nil && hasBraces && !closed && p.lastTaken.text != "}" {
 		return p.unclosedError(block)
 	}
@@ -171,13 +176,14 @@ func (p *parser) parseZones(block *Line) error {
 		case afterComma && (!ok || t.text == "{"):
 			return block.Errorf("a zone must follow the comma")
 		case !ok, t.text == "{", t.startsLine && !afterComma && len(block.Words) > 0:
-			return nil
+			return nil // the list ends at the end of the text, at a {, or at a new line without a comma before it
 		}
 
 		if t.text == "," {
 			return t.Errorf("a comma must be at the end of a zone, without a space or quotation mark before it")
 		}
 
+		// Take the zone, and remember for the next iteration whether a comma follows it.
 		var zone string
 		zone, afterComma = strings.CutSuffix(p.take().text, ",")
 		if zone != "" {
@@ -192,6 +198,7 @@ func (p *parser) parseSnippet(block *Line, name string) error {
 		return block.Errorf("there is already a snippet %s", name)
 	}
 
+	// Collect the tokens up to the matching }, without interpreting them.
 	var tokens []token
 	for depth := 1; len(p.pending) > 0; {
 		t := p.take()
@@ -213,7 +220,8 @@ func (p *parser) parseSnippet(block *Line, name string) error {
 // maxDepth is far more than any plugin of CoreDNS nests its blocks.
 const maxDepth = 16
 
-// parseBlock reads lines up to a closing brace or the end of the text. depth is 0 for the directives of a server block.
+// parseBlock appends lines to parent.Block, up to a closing brace or the end of the text. closed reports whether it
+// found the brace. depth is 0 for the directives of a server block.
 func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 	for {
 		t, ok, err := p.startLine()
@@ -235,14 +243,16 @@ func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 	}
 }
 
-// parseArguments reads the rest of a line, and the block that the line opens.
+// parseArguments reads the rest of a line into line.Words. If the line opens a block, it also reads that into
+// line.Block. depth is 0 for the directives of a server block.
 func (p *parser) parseArguments(line *Line, depth int) error {
-	hadBlock := false
+	hadBlock := false // the line's own block has been read, so only a } may follow
 	for t, ok := p.peek(); ok && !t.startsLine; t, ok = p.peek() {
 		switch {
 		case t.text == "}" && depth == 0:
 			return t.Errorf("unexpected }: the } of a server block must be on a line of its own")
 		case t.text == "}":
+			// This } closes the enclosing block, so leave it for parseBlock.
 			line.ClosesBlock = !hadBlock
 			return nil
 		case hadBlock:
@@ -252,6 +262,7 @@ func (p *parser) parseArguments(line *Line, depth int) error {
 		case depth == maxDepth:
 			return t.Errorf("more than %d blocks are nested", maxDepth)
 		default:
+			// This { opens the line's own block.
 			p.take()
 			closed, err := p.parseBlock(line, depth+1)
 			hadBlock = true
@@ -268,6 +279,7 @@ func (p *parser) parseArguments(line *Line, depth int) error {
 
 // unclosedError returns the error for a block that is still open at the end of the text.
 func (p *parser) unclosedError(l *Line) error {
+	// An unclosed quotation mark makes the rest of the text one token, including its braces.
 	if strings.Contains(p.lastTaken.text, "\n") {
 		return p.lastTaken.Errorf("a quotation mark is never closed")
 	}

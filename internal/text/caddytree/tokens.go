@@ -38,7 +38,8 @@ const (
 	maxImportedWords = 1 << 20
 )
 
-// push inserts tokens in front of the pending ones.
+// push inserts tokens in front of the pending ones, as the start of a new line. p.pending is a stack, so they are
+// appended in reverse.
 func (p *parser) push(tokens []token) {
 	for _, t := range slices.Backward(tokens) {
 		p.pending = append(p.pending, t)
@@ -64,7 +65,7 @@ func (p *parser) take() token {
 }
 
 // startLine expands any imports at the current position, and returns the first token of the next line without taking
-// it.
+// it. ok is false at the end of the text, and after an error.
 func (p *parser) startLine() (t token, ok bool, err error) {
 	for {
 		t, ok = p.peek()
@@ -72,6 +73,7 @@ func (p *parser) startLine() (t token, ok bool, err error) {
 			return t, ok, nil
 		}
 
+		// Consume the import line. Its content replaces it, and may start with another import.
 		p.take()
 		var args []string
 		for next, ok := p.peek(); ok && !next.startsLine; next, ok = p.peek() {
@@ -99,12 +101,12 @@ func (p *parser) expandImport(at Position, pattern string) error {
 				return at.Errorf("import %s: %v", pattern, err)
 			}
 			if matches {
-				p.importedWords += len(p.files[name]) / 64 // comments take time to lex too
+				p.importedWords += len(p.files[name]) / 64 // charge for the file's size, because lexing comments takes time too
 				found.Files = append(found.Files, name)
 				tokens = append(tokens, lex(name, p.files[name])...)
 			}
 		}
-		p.importedWords += len(p.files)
+		p.importedWords += len(p.files) // charge for matching the pattern against every file name
 		p.tree.Imports = append(p.tree.Imports, found)
 	}
 
