@@ -44,6 +44,7 @@ func Print(w io.Writer, results []Result, paint func(Level) string) error {
 
 	var b strings.Builder
 	for _, f := range results {
+		// Pad the level by hand, because the color codes that paint adds would count towards a width.
 		fmt.Fprintf(&b, "%s%*s%-*s%s\n", paint(f.Level), levelWidth-len(f.Level), "", checkWidth, f.Check, f.Message)
 		if f.Fix != "" {
 			fmt.Fprintf(&b, "%*s=> %s\n", levelWidth+checkWidth, "", f.Fix)
