@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The limits of a file. They also hold after aliases are resolved.
+// The limits for a configuration file. They still apply after YAML aliases are expanded.
 const (
 	maxSize   = 1 << 20 // the same as for a ConfigMap
 	maxValues = 10000   // per key
@@ -70,6 +70,7 @@ func Read(file string, set func(Setting) error) error {
 			return syntaxError(file, text, err)
 		}
 
+		// A document has exactly one top-level node, which is null if the document is empty.
 		if top := document.Content[0]; !isNull(top) {
 			if err := r.readMapping(top, topLevel); err != nil {
 				return err
@@ -95,20 +96,22 @@ const (
 	mergedIn             // with <<; keys that are already set keep their values
 )
 
-// readMapping calls set for each key of a mapping, and then for the mappings that it merges.
+// readMapping calls r.set for each key of a YAML mapping, and then reads the mappings that it merges with "<<". A
+// duplicate key is an error at the top level, and is ignored in a merged mapping.
 func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 	if n.Kind != yaml.MappingNode {
 		return &lineError{r.file, n.Line, errors.New(`expected settings in the form "key: value"` + describeUnexpected(n))}
 	}
 
 	var merges []*yaml.Node
+	// n.Content alternates between keys and values. Merges are read last, so that explicit keys take precedence.
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
 		s := Setting{File: r.file, Line: key.Line, Name: resolveAlias(key).Value}
 		firstLine, duplicate := r.keyLines[s.Name]
 		switch {
 		case key.ShortTag() == "!!merge" && value.Kind == yaml.SequenceNode:
-			merges = append(merges, value.Content...)
+			merges = append(merges, value.Content...) // "<<" with a list of mappings
 		case key.ShortTag() == "!!merge":
 			merges = append(merges, value)
 		case resolveAlias(key).Kind != yaml.ScalarNode || len(s.Name) > maxKeyLen:
@@ -133,6 +136,7 @@ func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 
 // readSetting fills s.Values from a scalar or a list, and passes s to set.
 func (r *reader) readSetting(s Setting, value *yaml.Node) error {
+	// Treat a single value as a list of one.
 	items := []*yaml.Node{value}
 	if value.Kind == yaml.SequenceNode {
 		items = value.Content
@@ -144,15 +148,16 @@ func (r *reader) readSetting(s Setting, value *yaml.Node) error {
 		item = resolveAlias(item)
 		switch {
 		case isNull(item) && (item == value || item.Value == ""):
-			continue
-		case isNull(item):
+			continue // the whole setting is null, or a list entry is empty
+		case isNull(item): // a list entry spelled null or ~
 			return fmt.Errorf("the list of %s contains %s; remove it, or put it in quotes", s.Name, item.Value)
 		case item.Kind != yaml.ScalarNode || item.Decode(&text) != nil:
 			return fmt.Errorf("%s must be a value or a list of values", s.Name)
 		case item.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:
-			text = strings.TrimSpace(text) // a block ends with a line break
+			text = strings.TrimSpace(text) // a block scalar (| or >) ends with a line break
 		}
 
+		// Enforce the limits, because aliases can repeat a value many times. Each comma counts as one more value.
 		count += 1 + strings.Count(text, ",")
 		if count > maxValues {
 			return fmt.Errorf("%s has more than %d values", s.Name, maxValues)

@@ -17,7 +17,7 @@ func ExpandPath(text string) (string, error) {
 	userName, hasTilde := strings.CutPrefix(first, "~")
 	switch {
 	case first == "$HOME" || first == "${HOME}":
-		userName = ""
+		userName = "" // the calling user
 	case strings.HasPrefix(first, "$"):
 		return "", fmt.Errorf("%s is not expanded here; write the whole path", first)
 	case !hasTilde:
@@ -39,7 +39,7 @@ func homeDir(name string) (string, error) {
 	case name != "":
 		u, err = user.Lookup(name)
 	case caller != "" && os.Getuid() == 0:
-		u, err = user.LookupId(caller)
+		u, err = user.LookupId(caller) // under sudo, use the user who ran sudo instead of root
 	case os.Getenv("HOME") != "":
 		return os.Getenv("HOME"), nil
 	default:

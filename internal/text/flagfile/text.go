@@ -53,12 +53,13 @@ func readText(file string) ([]byte, error) {
 		return nil, fmt.Errorf("%s is larger than 1 MiB, the limit of a configuration file", file)
 	}
 
+	// Remove a byte order mark, and convert the text if the mark indicates UTF-16.
 	text, _, err = transform.Bytes(encoding.BOMOverride(transform.Nop), text)
 	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", file, err)
 	}
 
-	text = bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // where files were joined
+	text = bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // byte order marks left by concatenating files
 	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" "))    // no-break spaces, as copied from a web page
 
 	// The YAML parser would reject these characters without naming the line.
@@ -86,14 +87,16 @@ var (
 func syntaxError(file string, text []byte, err error) error {
 	lines := splitLines(text)
 	parts := yamlErrorRE.FindStringSubmatch(err.Error())
-	line, _ := strconv.Atoi(parts[1]) // it is left out for the first line
+	line, _ := strconv.Atoi(parts[1]) // 0 if the message has none, as for the first line
 	problem := parts[2]
+	// Correct the line number. An error about an unknown anchor has none, so search for the alias.
 	if anchor := unknownAnchorRE.FindStringSubmatch(problem); anchor != nil {
 		line = 1 + slices.IndexFunc(lines, func(l string) bool { return strings.Contains(l, "*"+anchor[1]) })
 	} else if isZeroBasedError(problem) {
 		line++
 	}
 
+	// Keep the number within the file, and quote that line.
 	line = min(max(line, 1), len(lines))
 	problem = fmt.Sprintf("invalid YAML at or after %.60q: %s", lines[line-1], problem)
 	if strings.HasPrefix(strings.TrimLeft(lines[line-1], " "), "\t") {
