@@ -54,7 +54,8 @@ func (l *Lines) AddVerbatim(text string) {
 	l.rows = append(l.rows, row{texts: []string{strings.TrimSuffix(text, "\n")}, verbatim: true})
 }
 
-// Flush prints the lines and forgets them. Later lines get a column of their own.
+// Flush prints the collected lines and forgets them. All texts start in one column, after the widest label. Lines that
+// are added later are aligned separately.
 func (l *Lines) Flush(w io.Writer) error {
 	column := 0
 	for _, r := range l.rows {
@@ -68,11 +69,13 @@ func (l *Lines) Flush(w io.Writer) error {
 			continue
 		}
 
+		// In a list, indent wrapped lines further, so that they do not look like the next item.
 		indent := column
 		if l.IsTerminal() && (l.continuesList(i) || l.continuesList(i+1)) {
-			indent += labelGap // a deeper indent sets a wrapped line apart from the next item
+			indent += labelGap
 		}
 
+		// Only the first line of a text has the label.
 		prefix := r.label + strings.Repeat(" ", column-Width(r.label))
 		for line := range strings.SplitSeq(Escape(l.firstFit(r.texts, column)), "\n") {
 			b.WriteString(wrapText(prefix, line, indent, l.Width) + "\n")

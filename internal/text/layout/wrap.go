@@ -61,8 +61,8 @@ func Wrap(prefix, text string, limit int) string {
 	return wrapText(prefix, Escape(text), Width(prefix), limit)
 }
 
-// wrapText appends text to start, in lines of at most limit columns. 0 means no limit. A word that does not fit after
-// the indentation is indented less. It is never broken, so that it can be copied from the terminal in one piece.
+// wrapText appends text to prefix, in lines of at most limit columns. 0 means no limit. Continuation lines start at
+// column indent. A word is never broken, so that it can be copied from the terminal in one piece.
 func wrapText(prefix, text string, indent, limit int) string {
 	if limit <= 0 {
 		return prefix + text
@@ -73,6 +73,7 @@ func wrapText(prefix, text string, indent, limit int) string {
 	column := Width(prefix)
 	for i, word := range splitWords(text, limit-indent) {
 		if i > 0 && column+Width(word) > limit {
+			// Start a new line. A word that does not fit after the indentation is indented less, down to labelGap.
 			word = strings.TrimLeft(word, " ")
 			column = max(labelGap, min(indent, limit-Width(word)))
 			b.WriteString("\n" + strings.Repeat(" ", column))
@@ -83,7 +84,8 @@ func wrapText(prefix, text string, indent, limit int) string {
 	return b.String()
 }
 
-// splitWords splits text wherever a line may break. Each word keeps its leading spaces.
+// splitWords splits text wherever a line may break. Each word keeps its leading spaces. A word that is wider than room
+// columns is also split before each wide character, unless it has a backtick.
 func splitWords(text string, room int) (words []string) {
 	for text = strings.TrimRight(text, " "); text != ""; {
 		word := text[:wordEnd(text)]
