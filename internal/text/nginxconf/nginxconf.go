@@ -45,7 +45,8 @@ var (
 	luaUnmatchedRE       = regexp.MustCompile(`["']|--|\[=*\[`)
 )
 
-// Parse returns the directives of a text.
+// Parse returns the directives of an nginx configuration. It rejects text that nginx and gonginx might read
+// differently.
 func Parse(text string) ([]Directive, error) {
 	switch {
 	case len(text) > maxSize || strings.Count(text, "{") > maxBlocks:
@@ -54,6 +55,7 @@ func Parse(text string) ([]Directive, error) {
 		return nil, errors.New("it has a character that is not allowed")
 	}
 
+	// Hide each `\\` from gonginx, which would misread `\\"` as an escaped quote. verifyWord restores the backslash.
 	text = strings.ReplaceAll(text, `\\`, backslashPlaceholder)
 	var parsed *config.Config
 	var err error
@@ -64,11 +66,13 @@ func Parse(text string) ([]Directive, error) {
 		return nil, errors.New(`its syntax is not valid; look for a missing ";", quote or brace`)
 	}
 
+	// gonginx skips what it does not expect, so check that its directives account for the whole text.
 	v := verifier{rest: text}
 	directives := v.verifyBlock(parsed.GetDirectives(), 0)
 	v.skipSpace()
 	if v.failed || v.rest != "" {
-		before := text[:len(text)-len(v.rest)] // the text itself may have a credential
+		// Report only the position, because the text itself may contain a credential.
+		before := text[:len(text)-len(v.rest)]
 		column := len(before) - strings.LastIndexByte(before, '\n')
 		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
 	}
@@ -102,7 +106,8 @@ func (v *verifier) expectToken(token string, valid bool) {
 	v.rest = v.rest[len(token):]
 }
 
-// verifyWord consumes a name or an argument, and returns it without quotes and escapes.
+// verifyWord consumes a name or an argument, and returns it without quotes and escapes. It sets v.failed if nginx might
+// end the word at a different place than gonginx did.
 func (v *verifier) verifyWord(written string) string {
 	// Most words have no special characters, and need not pass the slow regular expression.
 	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`")
@@ -111,6 +116,7 @@ func (v *verifier) verifyWord(written string) string {
 		return ""
 	}
 
+	// The word must be followed by a delimiter. After a quoted word, that may also be the ")" of an if condition.
 	delimiters := " \t\r\n;{"
 	if written[0] == '"' || written[0] == '\'' {
 		written = written[1 : len(written)-1]
@@ -120,7 +126,8 @@ func (v *verifier) verifyWord(written string) string {
 	return unescaper.Replace(written)
 }
 
-// verifyBlock consumes the text of the parsed directives, and converts them.
+// verifyBlock converts the directives that gonginx has parsed, and consumes their text from v.rest. It sets v.failed if
+// the text differs from them, or if blocks are nested too deeply.
 func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directives []Directive) {
 	v.failed = v.failed || depth > maxDepth
 	for _, p := range parsed {
@@ -133,6 +140,7 @@ func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directive
 			d.Args = append(d.Args, v.verifyWord(argument.Value))
 		}
 
+		// A directive ends with a semicolon, a block of Lua code, or a block of further directives.
 		switch {
 		case !d.HasBlock:
 			v.expectToken(";", true)
@@ -161,6 +169,7 @@ func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directive
 // verifyLua consumes a block of Lua code. It fails if a brace in a string or a comment could change where the block
 // ends.
 func (v *verifier) verifyLua(code string) string {
+	// Without its strings and comments, the code must have balanced braces.
 	codeOnly := luaStringOrCommentRE.ReplaceAllString(code+"\n", " ")
 	depth := 0
 	for _, char := range codeOnly {
@@ -174,8 +183,10 @@ func (v *verifier) verifyLua(code string) string {
 		}
 	}
 
+	// A leftover quote, comment marker or long bracket means that a string or a comment was not recognized.
 	v.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(codeOnly))
 
+	// If the last line may have a comment, the closing brace must be on a later line, or it would be commented out.
 	after := strings.TrimLeft(v.rest, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
 	v.failed = v.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))
