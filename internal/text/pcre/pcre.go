@@ -37,11 +37,14 @@ type Regexp struct {
 	names        []string
 }
 
-// Compile compiles an expression.
+// Compile compiles an expression with package regexp if possible, and otherwise with the backtracking matcher regexp2.
 func Compile(expression string) (*Regexp, error) {
 	if linear, err := regexp.Compile(expression); err == nil {
 		return &Regexp{linear: linear, names: linear.SubexpNames()}, nil
 	}
+
+	// Reject syntax that regexp2 would read differently from nginx. Escaped backslashes are masked first, so that `\\K` is
+	// not mistaken for `\K`.
 	if len(expression) > maxBacktrackingLen ||
 		incompatibleSyntaxRE.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
 		return nil, errSyntax
@@ -58,6 +61,7 @@ func Compile(expression string) (*Regexp, error) {
 
 	backtracking.MatchTimeout = matchTimeout
 	r := &Regexp{backtracking: backtracking, names: backtracking.GetGroupNames()}
+	// regexp2 names an unnamed group by its number, whereas package regexp uses "".
 	for i, name := range r.names {
 		if name != "" && name[0] <= '9' {
 			r.names[i] = ""
@@ -91,8 +95,8 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 
 	groups := make([]string, m.GroupCount())
 	for i, g := range m.Groups() {
-		if len(g.Captures) > 0 { // ByteRange may panic for a group that took no part
-			start, length := g.ByteRange() // String would replace bytes that are not UTF-8
+		if len(g.Captures) > 0 { // ByteRange may panic for a group that did not match
+			start, length := g.ByteRange() // g.String would replace bytes that are not valid UTF-8
 			groups[i] = text[start : start+length]
 		}
 	}
