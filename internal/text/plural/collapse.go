@@ -14,6 +14,7 @@ func CollapseSimilar(lines []string) (folded []string) {
 		count[trailingReason(line)]++
 	}
 
+	// Keep the lines with a rare reason. For a common reason, keep the first line and drop the others.
 	for _, line := range lines {
 		switch reason := trailingReason(line); {
 		case count[reason] < 3:
