@@ -26,10 +26,12 @@ func Text(message string) string {
 	}
 
 	return urlInText.ReplaceAllStringFunc(message, func(word string) string {
+		// Set aside trailing punctuation, which belongs to the sentence.
 		address := strings.TrimRight(word, ".,:;)}'\"`")
 		punctuation := word[len(address):]
 
 		scheme, rest, isURL := strings.Cut(address, "://")
+		// Without a scheme before the first "?", this is a path with a query, and has no userinfo.
 		if !isURL || strings.Contains(scheme, "?") {
 			return hideQuery(address) + punctuation
 		}

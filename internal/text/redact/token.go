@@ -10,8 +10,8 @@ var (
 	digit    = regexp.MustCompile(`\d`)
 	// tokenPrefix matches the start of well-known tokens whose other parts may look like words.
 	tokenPrefix = regexp.MustCompile(`^(?:[spr]k|xox[a-z]|xapp|gh[a-z]|glpat)[-_]`)
-	// namePart matches a part of a name that people have chosen: a word, a number up to a date, or a version or a size
-	// such as v2 and 7B.
+	// namePart matches one part of a human-chosen name: a word, a number of up to 8 digits such as a date, or a version or
+	// size such as v2 and 7B.
 	namePart = regexp.MustCompile(`^(?:[A-Z]?[a-z]{1,12}\d?|[A-Z]{1,3}|\d{1,8}|[a-zA-Z]?\d{1,3}[a-zA-Z]?)$`)
 	// nonHexWord matches letters that cannot be a part of a hexadecimal number.
 	nonHexWord = regexp.MustCompile(`[a-z]{2}[g-z]|[g-z][a-z]{2}`)
@@ -37,12 +37,14 @@ func isReadableName(word string) bool {
 		return false
 	}
 
+	// A readable name has several parts, no prefix of a known token type, and letters that rule out a hexadecimal ID.
 	parts := strings.Split(strings.ReplaceAll(word, "_", "-"), "-")
 	if len(parts) < minParts || tokenPrefix.MatchString(word) || !nonHexWord.MatchString(word) {
 		return false
 	}
 
-	sameLength := true // as in a license key
+	// Every part must look like a word or a number. Parts of equal length suggest a license key.
+	sameLength := true
 	for _, part := range parts {
 		if !namePart.MatchString(part) {
 			return false

@@ -27,7 +27,7 @@ var (
 )
 
 // URL hides the user and the password of an address, and its query from the first credential on. The host and the path
-// stay. It also takes git's user@host:path, and URLs that net/url rejects because their passwords are not escaped.
+// stay. It also accepts git's user@host:path, and URLs that net/url rejects because their passwords are not escaped.
 func URL(address string) string {
 	scheme := schemePrefix.FindString(address)
 	return scheme + hideQuery(hideUserinfo(address[len(scheme):]))
@@ -46,11 +46,13 @@ func hideUserinfo(address string) string {
 // userinfoEnd returns the index of the @ before the host, or -1. Both a password and a query may contain any character.
 // When in doubt, it takes more of the text as the password.
 func userinfoEnd(address string) int {
+	// A plain path, or an address that starts with its host, has no userinfo.
 	isPath := strings.HasPrefix(address, "/") && !strings.HasPrefix(address, "//")
 	if isPath || (startsWithHost.MatchString(address) && !onlyLooksLikeHost.MatchString(address)) {
 		return -1
 	}
 
+	// Find an @ that is followed by a host. The password may look like that too, so take the last @ before the query.
 	for _, host := range hostsAfterUserinfo {
 		if found := host.FindStringIndex(address); found != nil {
 			query := found[0] + queryStart(address[found[0]:])

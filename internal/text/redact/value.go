@@ -6,7 +6,8 @@ import (
 )
 
 var (
-	// credentialName matches parts of names anywhere. Short words must stand alone, so that "design" is no "sig".
+	// credentialName matches names that suggest a credential. Most words match anywhere in a name. Short ones must stand
+	// alone, so that "sig" does not match "design".
 	credentialName = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|cred|auth|cookie|session|sessid|jwt|bearer|` +
 		`signature|hmac|salt|dsn|cert|remember|verify|[cx]srf|(?:^|[^a-z])(?:pw|pin|otp|sig|sid|code|hash)(?:[^a-z]|$)`)
 	// harmlessWord matches everyday words that contain a credentialName, such as "keyword". All other words count as
@@ -33,7 +34,7 @@ func Value(name, value string) string {
 	hasParameters := strings.Contains(strings.TrimRight(value, "="), "=") // base64 may end with "="
 	switch {
 	case switchValue.MatchString(value):
-		return value
+		return value // values such as "true" are never secret
 	case strings.EqualFold(name, "cookie") && hasParameters:
 		return hideParameters(hideCookies(value))
 	case IsCredentialName(name) || authScheme.MatchString(value):
@@ -56,7 +57,7 @@ func hideParameters(list string) string {
 		name, value, hasName := strings.Cut(list[start:end], "=")
 		switch {
 		case looksRandom(name) || strings.Contains(name, "@"):
-			return list[:start] + Mask
+			return list[:start] + Mask // a bare token, or a login such as user:password@host
 		case hasName && isCredentialParameter(name, value):
 			return list[:start] + name + "=" + Mask
 		case hasName && value == "" && IsCredentialName(name) && end < len(list): // the value starts with a separator
@@ -66,6 +67,7 @@ func hideParameters(list string) string {
 	return list
 }
 
+// isCredentialParameter reports whether the value of a NAME=VALUE parameter must be hidden.
 func isCredentialParameter(name, value string) bool {
 	if switchValue.MatchString(value) {
 		return false
@@ -76,11 +78,13 @@ func isCredentialParameter(name, value string) bool {
 		return true
 	}
 
+	// The value may be a URL with parameters of its own, as in next=/login%3Ftoken%3Dabc.
 	decoded := encodedEquals.Replace(value)
 	if last := strings.LastIndexByte(decoded, '='); last >= 0 && IsCredentialName(decoded[:last]) {
 		return true
 	}
 
+	// A commit hash looks random, but is not secret.
 	isGitRevision := name == "ref" || name == "version"
 	return !isGitRevision && looksRandom(value)
 }
