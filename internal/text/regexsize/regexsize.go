@@ -17,6 +17,7 @@ var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
 func Estimate(expression string) int {
 	const wideClassSize = 2000
 	size := wideClassSize * len(wideClassRE.FindAllStringIndex(expression, -1))
+	// Only a repetition such as {100} makes the program much larger than the text, so skip parsing if there is none.
 	if size > Max || !strings.Contains(expression, "{") {
 		return size + len(expression)
 	}
@@ -28,6 +29,8 @@ func Estimate(expression string) int {
 	return size + countInstructions(parsed)
 }
 
+// countInstructions estimates the size of the compiled program for r. It returns at most Max+1, so that nested
+// repetitions cannot overflow.
 func countInstructions(r *syntax.Regexp) int {
 	n := 1
 	if r.Op == syntax.OpLiteral {
@@ -42,7 +45,7 @@ func countInstructions(r *syntax.Regexp) int {
 	}
 
 	if r.Op == syntax.OpRepeat {
-		n *= max(1, r.Min, r.Max)
+		n *= max(1, r.Min, r.Max) // x{2,100} compiles to 100 copies of x; r.Max is -1 for x{2,}
 	}
 	return min(n, Max+1)
 }
