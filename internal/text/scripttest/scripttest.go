@@ -34,6 +34,8 @@ func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
 	}
 }
 
+// runScript passes each section of one archive to section, and compares the output of each command with the section's
+// text. With s.Update, it writes the output back to the file instead.
 func (s Scripts) runScript(t *testing.T, file string, section SectionFunc) {
 	archive, err := txtar.ParseFile(file)
 	if err != nil {
