@@ -16,8 +16,8 @@ func IsSimilar(a, b string) bool {
 	return a != b && abs(len(a)-len(b)) <= limit && editDistance(a, b) <= limit
 }
 
-// ContainsWords reports whether a name has all words of a shorter or equal one. Charts add their release, their own
-// name or a role to names, at either end or in the middle.
+// ContainsWords reports whether name contains every dash-separated word of short, in any order. It finds names to which
+// a Helm chart has added a release name, a chart name or a role.
 func ContainsWords(name, short string) bool {
 	words := strings.Split(name, "-")
 	return !slices.ContainsFunc(strings.Split(short, "-"), func(word string) bool { return !slices.Contains(words, word) })
@@ -28,6 +28,8 @@ func abs(n int) int { return max(n, -n) }
 // editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent letters that turn a
 // into b (Damerau-Levenshtein, optimal string alignment).
 func editDistance(a, b string) int {
+	// Fill the usual table row by row, and keep only its last three rows. In iteration i, row[j] is the distance between
+	// a[:i+1] and b[:j].
 	twoRowsUp := make([]int, len(b)+1)
 	previousRow := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
@@ -42,12 +44,12 @@ func editDistance(a, b string) int {
 			if a[i] != b[j] {
 				substitution++
 			}
-			row[j+1] = min(substitution, previousRow[j+1]+1, row[j]+1)
+			row[j+1] = min(substitution, previousRow[j+1]+1, row[j]+1) // substitute, delete or insert
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], twoRowsUp[j-1]+1)
+				row[j+1] = min(row[j+1], twoRowsUp[j-1]+1) // swap two adjacent letters
 			}
 		}
-		twoRowsUp, previousRow, row = previousRow, row, twoRowsUp
+		twoRowsUp, previousRow, row = previousRow, row, twoRowsUp // the oldest row is reused as the next one
 	}
 	return previousRow[len(b)]
 }
