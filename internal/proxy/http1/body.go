@@ -55,14 +55,14 @@ func (b *bodyReader) Read(p []byte) (n int, err error) {
 	}
 
 	n, err = b.r.Read(p[:min(int64(len(p)), b.remaining)])
-	b.extensionBytes = max(0, b.extensionBytes-n)
+	b.extensionBytes = max(0, b.extensionBytes-n) // each byte of content allows one more byte of chunk extensions
 	b.remaining -= int64(n)
 	switch {
 	case b.remaining == 0 && !b.chunked:
 		b.err = io.EOF
 	case err != nil:
 		b.err = noEOF(err)
-	case b.remaining == 0 && b.Ready():
+	case b.remaining == 0 && b.Ready(): // look at the next chunk now, to return io.EOF if the body ends here
 		b.err = b.readChunkHeader()
 	}
 	return n, b.err
@@ -74,6 +74,7 @@ func (b *bodyReader) Ready() bool {
 		return b.err != nil || b.r.Buffered() > 0
 	}
 
+	// Read is between two chunks. It needs the next size line, and at least one byte after that line.
 	buffered, _ := b.r.Peek(b.r.Buffered())
 	line, rest, lineComplete := bytes.Cut(bytes.TrimPrefix(buffered, []byte("\r\n")), []byte("\n"))
 	if lineComplete && bytes.HasPrefix(line, []byte("0")) { // perhaps the last chunk, which ends with an empty line
@@ -88,6 +89,7 @@ func (b *bodyReader) Trailer() message.Header { return b.trailer }
 // readChunkHeader consumes everything before the next chunk's data. After the last chunk it reads the trailer and
 // returns io.EOF.
 func (b *bodyReader) readChunkHeader() error {
+	// The previous chunk's data must end with CRLF.
 	if b.inChunk {
 		end, err := b.r.Peek(2)
 		if err != nil {
@@ -100,7 +102,7 @@ func (b *bodyReader) readChunkHeader() error {
 	}
 
 	raw, err := b.r.ReadSlice('\n')
-	if err != nil && err != bufio.ErrBufferFull {
+	if err != nil && err != bufio.ErrBufferFull { // a line that overflows the buffer lacks CRLF, and is rejected below
 		return noEOF(err)
 	}
 
@@ -111,6 +113,7 @@ func (b *bodyReader) readChunkHeader() error {
 	}
 
 	size, ok := message.ParseNumber(digits, 16)
+	// A size has at most 16 hex digits. Anything beyond that counts against the limit for extensions.
 	b.extensionBytes += max(0, len(line)-16)
 	wellFormed := crlf && ok && len(digits) <= 16 && isFieldValue(extension)
 	tooLong := len(raw) >= maxChunkLineBytes || b.extensionBytes > maxExtensionBytes
@@ -151,6 +154,7 @@ const maxChunkOverhead = 8
 // buffer and must have spare capacity.
 func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked bool) (sent int64, err error) {
 	for {
+		// Flush if the next read would block, or if the buffer is nearly full.
 		if len(out) > 0 && (!src.Ready() || cap(out)-len(out) <= 2*maxChunkOverhead) {
 			if _, err := w.Write(out); err != nil {
 				return sent, err
@@ -171,7 +175,7 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 		total := sent + int64(n)
 		wrongLength := length >= 0 && (total > length || (err == io.EOF && total < length))
 		if wrongLength {
-			// The receiver would look for the next message in the wrong place.
+			// Drop this read and fail. With a wrong length, the receiver would look for the next message in the wrong place.
 			out = out[:lenBeforeRead]
 			n = 0
 			err = errMalformed
@@ -182,6 +186,7 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 			continue
 		}
 
+		// The body has ended or failed, so write what is left. Only a complete body gets the closing chunk.
 		if err == io.EOF {
 			err = nil
 			if chunked {
@@ -202,6 +207,7 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 // appendChunk reads once from src into the spare capacity of out, and encodes the data as one chunk. It returns the
 // extended buffer and the result of the read.
 func appendChunk(out []byte, src io.Reader) ([]byte, int, error) {
+	// Read into out itself, leaving room for the size line before the data and for CRLF after it.
 	content := out[len(out)+maxChunkOverhead-2 : min(cap(out), len(out)+blockSize)-2]
 	n, err := src.Read(content)
 	if n > 0 {
@@ -223,7 +229,7 @@ func appendFields(b []byte, h message.Header) []byte {
 
 		b = appendField(b, f.Name, f.Value)
 		if !isFieldValue(f.Value) {
-			value := b[len(b)-2-len(f.Value) : len(b)-2]
+			value := b[len(b)-2-len(f.Value) : len(b)-2] // the copy that was just appended, without its CRLF
 			for i, c := range value {
 				if c < ' ' || c == 0x7f {
 					value[i] = ' '

@@ -68,7 +68,8 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	return err
 }
 
-// sendRequest writes the request and waits for the first byte of the response. It dials if idleConn is nil.
+// sendRequest writes the request and waits for the first byte of the response. It dials if idleConn is nil, and also to
+// resend a replayable request if idleConn turns out to be broken.
 func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleConn *backendConn) error {
 	x.conn = idleConn
 	if idleConn == nil {
@@ -85,7 +86,7 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 	var err error
 	plaintext := x.conn.Conn == net.Conn(x.conn.socket)
 	if req.Body.Stream == nil && plaintext && idleConn != nil {
-		x.conn.socket.WriteOnNextRead(x.out)
+		x.conn.socket.WriteOnNextRead(x.out) // the Peek below sends the request, which saves a system call
 	} else {
 		_, err = x.conn.Write(x.out)
 		if err == nil && req.Body.Stream != nil {
@@ -102,7 +103,7 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 		x.upload = nil
 		return x.sendRequest(ctx, req, nil)
 	}
-	return x.upload.rootCause(err)
+	return x.upload.rootCause(err) // works on a nil upload too
 }
 
 var errUnsafeRequestLine = errors.New("the request line or the host has spaces or control characters")
@@ -138,6 +139,7 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 		b = appendField(b, "Connection", "close")
 	}
 
+	// POST, PUT and PATCH normally have a body, so they get a Content-Length even if it is 0.
 	switch m := r.Method; {
 	case r.Body.Length == message.UnknownLength:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)

@@ -10,8 +10,8 @@ import (
 
 // disconnectWatcher is the context for the requests of one connection. It is cancelled when the client disconnects.
 //
-// Detecting a disconnect takes a blocking read, and so a goroutine. That read starts only once Done has been called,
-// which most requests never do, and the request body has been consumed.
+// Detecting a disconnect takes a blocking read, and so a goroutine. The read starts only after the request body has
+// been consumed and Done has been called. Most requests never call Done.
 type disconnectWatcher struct {
 	context.Context
 	cancel context.CancelFunc
@@ -56,7 +56,8 @@ func (w *disconnectWatcher) startIfNeeded() {
 	_ = w.conn.SetReadDeadline(time.Time{}) // the read reports any error
 	go func() {
 		err := w.conn.peekByte()
-		close(done) // before cancel, which may lead to Done
+		close(done) // before cancel: cancel may call Done, which needs the w.mu that stop holds while it waits
+		// A timeout is no disconnect: stop uses one to interrupt this read.
 		if err != nil && !wire.IsTimeout(err) {
 			w.cancel()
 		}

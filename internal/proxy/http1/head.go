@@ -52,6 +52,7 @@ func (h *headBuffer) reset(limit int) {
 // readLine reads one line and returns it without the line ending. crlf is false if the line ended with a bare LF.
 func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err error) {
 	start := len(h.text)
+	// ReadSlice returns a line that is longer than its buffer in parts, each but the last with ErrBufferFull.
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
 		var part []byte
 		part, err = r.ReadSlice('\n')
@@ -87,6 +88,7 @@ func (h *headBuffer) readUnfoldedLine(r *bufio.Reader) (string, error) {
 			return "", errMalformed
 		}
 
+		// Join the lines inside h.text: replace the line ending by a space, and read the continuation right after it.
 		trimmed := strings.TrimRight(line, " \t")
 		h.text = append(h.text[:start+len(trimmed)], ' ')
 		continuationStart := len(h.text)
@@ -166,12 +168,16 @@ func isToken(s string) bool {
 
 // isFieldValue reports whether a value is free of control characters other than the tab.
 func isFieldValue(s string) bool {
-	noControlBytes := func(eight string) bool { // tests eight bytes at once for DEL and bytes below a space
+	// noControlBytes tests eight bytes at once. A byte's high bit turns on if subtracting a space underflows, or if the
+	// byte is DEL: the XOR makes DEL zero, and subtracting one underflows. "&^ word" ignores non-ASCII bytes.
+	noControlBytes := func(eight string) bool {
 		const ones, highs = 0x0101010101010101, 0x8080808080808080
 		word := binary.LittleEndian.Uint64([]byte(eight))
 		return ((word-' '*ones)|((word^(0x7f*ones))-ones))&^word&highs == 0
 	}
-	if len(s) >= 8 && noControlBytes(s[len(s)-8:]) { // the last eight bytes may overlap the others
+
+	// Fast path: test the last eight bytes, then the rest in steps of eight. A tab fails it, and is accepted below.
+	if len(s) >= 8 && noControlBytes(s[len(s)-8:]) {
 		for len(s) > 8 && noControlBytes(s[:8]) {
 			s = s[8:]
 		}

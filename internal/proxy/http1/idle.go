@@ -26,8 +26,9 @@ type idleConnPool struct {
 	expiryScheduled bool           // closeExpired will be called
 }
 
-// get returns the most recently used connection, which lets the older ones expire, or nil if the pool is empty. It
-// closes connections that received data while idle, because that data would be mistaken for the next response.
+// get returns the most recently used connection, so that the older ones can expire. It returns nil if the pool is
+// empty. It closes and skips connections that received data while idle, because that data would be mistaken for the
+// next response.
 func (i *idleConnPool) get(scratch []byte) *backendConn {
 	for {
 		i.mu.Lock()

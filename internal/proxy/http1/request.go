@@ -85,6 +85,7 @@ func (x *exchange) readRequest() error {
 	return nil
 }
 
+// readRequestLine reads a line such as "GET /path HTTP/1.1" into x.request.
 func (x *exchange) readRequestLine() (err error) {
 	line := ""
 	for line == "" { // empty lines may come before a request (RFC 9112, section 2.2)
@@ -106,7 +107,7 @@ func (x *exchange) readRequestLine() (err error) {
 		return errMalformed
 	case p == http11, p == http10:
 		return parseTarget(r)
-	case len(p) == len(http11) && strings.HasPrefix(p, "HTTP/") && '2' <= p[5] && p[5] <= '9':
+	case len(p) == len(http11) && strings.HasPrefix(p, "HTTP/") && '2' <= p[5] && p[5] <= '9': // such as "HTTP/2.0"
 		return errUnsupportedVersion
 	}
 	return errMalformed
@@ -119,16 +120,19 @@ func canStartRequest(c byte) bool {
 
 // parseTarget parses a request target in authority, origin or absolute form (RFC 9112, section 3.2).
 func parseTarget(r *message.Request) error {
+	// Authority form: "CONNECT example.com:443".
 	if r.Method == http.MethodConnect && !strings.HasPrefix(r.Target, "/") {
 		r.Host = r.Target
 		return checkURL("http://"+r.Host, r.Host)
 	}
 
+	// Origin form: "/path?query".
 	r.SetTarget(r.Target)
 	if strings.HasPrefix(r.Path, "/") {
 		return checkEscapes(r.Path)
 	}
 
+	// Absolute form: "http://example.com/path?query". SetTarget has already split off the query.
 	scheme, rest, _ := strings.Cut(r.Path, "://")
 	r.Host = rest
 	r.Path = "/"
@@ -199,7 +203,7 @@ func (x *exchange) readFields() error {
 			if r.Host == "" { // the target's host takes precedence
 				r.Host = f.Value
 			}
-			continue
+			continue // Host is not stored in r.Header
 		case f.Is("Content-Length"):
 			r.Body.Length, ok = message.ParseNumber(f.Value, 10)
 			framings++
@@ -209,6 +213,7 @@ func (x *exchange) readFields() error {
 			framings++
 		}
 
+		// At most one header may define the body's length, and its value must be valid.
 		if !ok || framings > 1 {
 			return message.ErrAmbiguousFraming
 		}
@@ -229,6 +234,8 @@ func (x *exchange) readFields() error {
 // response is being sent.
 type requestBody exchange
 
+// Read sends any pending "100 Continue" on the first call. At the end of the body it lets the disconnect watcher read
+// the connection.
 func (b *requestBody) Read(p []byte) (int, error) {
 	x := (*exchange)(b)
 	if x.bodyState.CompareAndSwap(bodyUnread, bodyReading) {

@@ -41,8 +41,9 @@ func (x *exchange) sendContinue() {
 
 // Respond implements message.Responder.
 func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
+	// A client that still waits for "100 Continue" will not get it. Whether it sends its body anyway is unknown.
 	x.writeMu.Lock()
-	bodyWithheld := x.expectsContinue // the client may or may not send its body now
+	bodyWithheld := x.expectsContinue
 	x.expectsContinue = false
 	x.writeMu.Unlock()
 
@@ -50,6 +51,7 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 		return 0, x.switchProtocols(res)
 	}
 
+	// Choose the framing, and decide whether the connection can stay open. HTTP/1.0 has no chunks.
 	hasBody := message.HasBody(x.request.Method, res.Status)
 	unknownLength := hasBody && res.Body.Length == message.UnknownLength
 	chunked := unknownLength && x.request.Protocol == http11
@@ -57,6 +59,7 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	bodyEndsAtClose := unknownLength && !chunked
 	x.closeAfterResponse = closeRequested || bodyEndsAtClose || bodyWithheld || !x.canFindNextRequest()
 
+	// A small response fits into the exchange's own buffer. A larger one borrows a block.
 	out := x.out[:0]
 	if hasBody && (unknownLength || res.Body.Length > smallBlockSize/2) {
 		block := blockPool.Get().(*[blockSize]byte)
@@ -100,7 +103,7 @@ func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byt
 	switch {
 	case chunked:
 		b = append(b, "Transfer-Encoding: chunked\r\n"...)
-	case r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status):
+	case r.Body.Length >= 0 && message.HasBody(http.MethodGet, r.Status): // HEAD gets the same Content-Length as GET
 		b = appendContentLength(b, r.Body.Length)
 	}
 
@@ -143,6 +146,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 		return err
 	}
 
+	// Bytes that were already read from the client belong to the new protocol, so pass them on first.
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	early := bytes.Clone(buffered)
 	if c.hasPeekedByte {

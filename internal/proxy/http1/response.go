@@ -64,6 +64,8 @@ func (x *roundTrip) readHead(res *message.Response) (protocol string, err error)
 			res.Header.Add(f.Name, trimWhitespace(f.Value))
 			continue
 		}
+
+		// Skip a malformed line if that is safe. The connection will not be reused.
 		x.sawMalformedLine = true
 		if mayAffectFraming(line) {
 			return "", errMalformed
@@ -74,6 +76,7 @@ func (x *roundTrip) readHead(res *message.Response) (protocol string, err error)
 // mayAffectFraming reports whether a lenient parser could read a malformed line as the end of the header, a
 // Content-Length or a Transfer-Encoding. Other malformed lines are only dropped, because embedded devices send them.
 func mayAffectFraming(line string) bool {
+	// Reduce the name to its letters, so that a variant such as "Content_Length " is recognized.
 	name, _, _ := strings.Cut(strings.TrimLeft(line, ":"), ":")
 	letters := strings.Map(func(r rune) rune {
 		if r < 'A' || r > 'Z' {
@@ -92,14 +95,14 @@ func parseFraming(protocol string, h message.Header) (length int64, chunked, ok 
 	digits := ""
 	for _, f := range h {
 		switch {
-		case f.Is("Content-Length"):
+		case f.Is("Content-Length"): // may be repeated, but only with the same value
 			length, ok = message.ParseNumber(f.Value, 10)
 			conflicts := digits != "" && f.Value != digits
 			if !ok || conflicts {
 				return 0, false, false
 			}
 			digits = f.Value
-		case f.Is("Transfer-Encoding"):
+		case f.Is("Transfer-Encoding"): // must be exactly one "chunked"; Field.Is compares without regard to case
 			valid := protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
 			if chunked || !valid || declaresFramingTrailer(h) {
 				return 0, false, false
@@ -113,7 +116,9 @@ func parseFraming(protocol string, h message.Header) (length int64, chunked, ok 
 // openBody sets up res.Body for reading, and decides whether the connection can be reused afterwards.
 func (x *roundTrip) openBody(req *message.Request, res *message.Response, protocol string, length int64, chunked bool) {
 	x.upload.onResponseStarted()
-	if length == message.UnknownLength && declaresFramingTrailer(res.Header) { // the client may get the body in chunks
+
+	// The client may get this body in chunks, and net/http clients then reject a Trailer that lists a framing header.
+	if length == message.UnknownLength && declaresFramingTrailer(res.Header) {
 		res.Header.Del("Trailer")
 	}
 
@@ -132,10 +137,10 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 		chunked = false
 	}
 
-	x.reusable = x.reusable && (chunked || length >= 0)
+	x.reusable = x.reusable && (chunked || length >= 0) // any other body ends only when the connection closes
 	x.reset(x.in, length, chunked)
 	if length == 0 {
-		x.releaseConn(true)
+		x.releaseConn(true) // there is no body, so the response is already complete
 	}
 }
 
@@ -150,6 +155,7 @@ func (x *roundTrip) openTunnel(req *message.Request, res *message.Response) erro
 	buffered, _ := x.in.Peek(x.in.Buffered())
 	res.Tunnel = wire.WithPrefix(x.conn.Conn, bytes.Clone(buffered))
 
+	// The body is empty. It exists only so that closing it closes the backend connection.
 	x.reusable = false
 	x.reset(x.in, 0, false)
 	res.Body = message.Body{Stream: x}

@@ -54,6 +54,7 @@ const (
 	stateClosed // closed by Shutdown
 )
 
+// Read first returns any byte that peekByte has read ahead. It starts the header timeout if that is still due.
 func (c *conn) Read(p []byte) (int, error) {
 	if c.hasPeekedByte && len(p) > 0 {
 		p[0] = c.peekedByte[0]
@@ -119,8 +120,9 @@ func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn,
 	c.serve(cmp.Or(s.ReadHeaderTimeout, s.IOTimeout))
 }
 
-// serve waits up to timeout for a request, then serves it and any that follow closely. It leaves the next wait to a new
-// goroutine, because its own stack has by then grown to several times the size that waiting needs.
+// serve waits up to timeout for a request, then serves it and any that follow closely. If the connection stays open,
+// serve starts itself again in a new goroutine. Serving has grown the old goroutine's stack, which an idle connection
+// should not keep.
 func (c *conn) serve(timeout time.Duration) {
 	keepOpen := false
 	defer func() {
@@ -128,6 +130,7 @@ func (c *conn) serve(timeout time.Duration) {
 			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
 		}
 		if keepOpen {
+			// serveBurst has already waited for the first part of the idle timeout.
 			go c.serve(c.server.IdleTimeout - c.server.bufferHoldTimeout())
 			return
 		}
@@ -164,7 +167,7 @@ func (c *conn) serveBurst() (open bool) {
 			break
 		}
 		if err := x.awaitNextRequest(); err != nil {
-			open = wire.IsTimeout(err)
+			open = wire.IsTimeout(err) // after a timeout the connection is merely idle
 			break
 		}
 	}
@@ -195,7 +198,7 @@ func (x *exchange) awaitNextRequest() error {
 		return err
 	}
 
-	for range len("\r\n\r\n") {
+	for range len("\r\n\r\n") { // skip at most two empty lines
 		if first, err := x.in.Peek(1); err != nil || (first[0] != '\r' && first[0] != '\n') {
 			return err
 		}
@@ -211,6 +214,7 @@ func (x *exchange) serveRequest() bool {
 	err := x.readRequest()
 	c.needsHeaderDeadline = false
 	if err != nil {
+		// Answer a malformed request with an error. A status of 0 means that the connection itself has failed.
 		if status := statusForError(err); status != 0 {
 			c.server.Rejections.Inc(rejectReasonForError(err))
 			if x.writeRejection(status) == nil {
@@ -222,6 +226,7 @@ func (x *exchange) serveRequest() bool {
 
 	x.responseSent = false
 	x.bodyState.Store(bodyUnread)
+	// Without a body the Handler never reads the connection, so the disconnect watcher may read it right away.
 	if x.request.Body.Stream == nil {
 		x.bodyState.Store(bodyDone)
 		c.watcher.allowRead()
@@ -233,9 +238,10 @@ func (x *exchange) serveRequest() bool {
 	switch {
 	case !x.responseSent:
 		return false
-	case !x.closeAfterResponse:
+	case !x.closeAfterResponse: // the next request starts after this one's body, so skip an unread body
 		return x.bodyState.Load() == bodyDone || x.discardBody()
 	case x.bodyState.Load() != bodyDone || x.in.Buffered() > 0 || c.hasPeekedByte:
+		// The client may still be sending. Closing at once could reset the connection and lose the response.
 		wire.Linger(c.Conn)
 	}
 	return false

@@ -21,6 +21,8 @@ type upload struct {
 	err               error
 }
 
+// startUpload sends the body to the backend in a new goroutine. The backend's read timeout is paused until the upload
+// ends or the response starts.
 func startUpload(c *backendConn, b message.Body) *upload {
 	u := &upload{
 		Stream:            b.Open(),
@@ -36,7 +38,8 @@ func startUpload(c *backendConn, b message.Body) *upload {
 		_, u.err = copyBody(c, block[:0], u, b.Length, b.Length == message.UnknownLength)
 		u.resumeReadTimeout()
 
-		// Any other error means that the backend closed the connection, possibly after sending a response.
+		// If the body is unreadable or has the wrong length, or the backend stalls, close the socket to end the wait for a
+		// response. Any other error means that the backend has closed the connection, and its response may still be readable.
 		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.IsTimeout(u.err))
 		close(u.done)
 		if abort {
