@@ -23,7 +23,7 @@ type conn struct {
 	info    *message.Conn
 	in      io.Reader
 	decoder decoder
-	framer  *h2.Framer // reads without mu; writes to out with mu held, and those writes never fail
+	framer  *h2.Framer // reading needs no lock; writing needs mu, only queues the frame in out, and never fails
 
 	mu                sync.Mutex
 	phase             phase
@@ -37,11 +37,11 @@ type conn struct {
 	lastResetID      uint32             // highest stream ID we reset; its frames may still be in flight
 	activeHandlers   int                // running Handlers, including those of closed streams
 	unaccountedBytes int                // see maxUnaccountedBytes
-	fullSince        time.Time          // see acquireHandlerSlot
+	fullSince        time.Time          // since when all Handler slots are taken; zero once a stream gets one
 	capacityFreed    sync.Cond          // signalled when activeHandlers or unaccountedBytes drops
 
 	frameAllowance, resetAllowance allowance
-	freeDataFrames                 int // DATA frames still tolerated for free after we reset an upload
+	freeDataFrames                 int // DATA frames that may arrive after we reset an upload without costing tokens
 	inflow                         inflow
 	outflow                        outflow
 	out                            output
@@ -82,6 +82,7 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	}
 
 	c.capacityFreed.L = &c.mu
+	// Set up reading and writing. The Framer writes to c.out, which queues frames for the socket.
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.outflow.wakeNextSender)
 	c.in = socket
@@ -102,6 +103,7 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
 		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHeaderBytes},
 	)
+	// SETTINGS cannot change the window of the connection (stream 0), so raise it from the protocol's default.
 	c.sendWindowUpdate(0, c.inflow.available-initialWindow)
 	return c
 }
@@ -148,9 +150,11 @@ func (c *conn) readFrame(first bool) error {
 	case first && (head.Type != h2.FrameSettings || head.Flags.Has(h2.FlagSettingsAck)):
 		return errProtocol
 	case head.Type == h2.FrameHeaders:
+		// The rest of the header block must arrive in time. readPreface has set the same limit for the first frame.
 		c.setReadDeadline(time.Now().Add(c.server.ReadHeaderTimeout))
 	}
 
+	// Read the payload without holding the lock. handleFrame deals with any error.
 	frame, err := c.framer.ReadFrameForHeader(head)
 	if headers, ok := frame.(*h2.HeadersFrame); ok {
 		defer c.decoder.reset()
@@ -192,9 +196,10 @@ func (c *conn) CloseWhenIdle(bool) {
 	c.scheduleShutdown()
 }
 
-// scheduleShutdown starts draining at the next pause between requests, because Chromium fails a request that it is
-// preparing just as GOAWAY arrives. A client has roundTripTimeout to send its first request, and as long again to
-// pause.
+// scheduleShutdown starts draining at the next pause between requests. It waits for a pause because Chromium fails a
+// request if GOAWAY arrives while the request is being prepared.
+//
+// The wait is limited to roundTripTimeout. If the connection's first request arrives meanwhile, the limit starts again.
 func (c *conn) scheduleShutdown() {
 	if !c.shutdownScheduled {
 		c.shutdownScheduled = true
@@ -213,6 +218,8 @@ func (c *conn) drainWhenQuiet(remaining time.Duration) {
 			remaining = roundTripTimeout // do not interrupt the first burst on a browser's spare connection
 		}
 
+		// Quiet means no new stream since the last check. An unused connection does not count as quiet, nor does one whose
+		// Handler slots are all taken.
 		quiet := c.lastStreamID == previousID && previousID != 0 && c.fullSince.IsZero()
 		if quiet || remaining <= quietInterval {
 			c.startDraining()
@@ -237,6 +244,8 @@ func (c *conn) startDraining() {
 	_ = c.framer.WriteGoAway(maxStreamID, h2.ErrCodeNo, nil)
 	_ = c.framer.WritePing(false, [8]byte([]byte(drainPingData)))
 
+	// If the PING is not acknowledged in time, onTimer sends the second GOAWAY. Allow longer if the PING may be queued
+	// behind a current or recent response.
 	c.timer.Reset(roundTripTimeout)
 	if c.activeHandlers > 0 || time.Since(c.idleSince) < busyRoundTripTimeout {
 		c.timer.Reset(busyRoundTripTimeout)
@@ -268,7 +277,7 @@ func (c *conn) onTimer() {
 
 	remaining := c.server.IdleTimeout - time.Since(c.idleSince)
 	switch {
-	case c.phase != phaseServing:
+	case c.phase != phaseServing: // the client has not acknowledged the PING from startDraining in time
 		c.stopAccepting()
 	case c.activeHandlers > 0:
 		c.timer.Reset(c.server.IdleTimeout)
@@ -285,16 +294,19 @@ func (c *conn) close(cause error) {
 	defer c.mu.Unlock()
 
 	c.timer.Stop()
+	// Unless the connection has finished gracefully, abort its requests. The client then has roundTripTimeout to take the
+	// remaining frames.
 	if c.phase != phaseFinished {
 		c.phase = phaseFinished
 		forceClose := time.AfterFunc(roundTripTimeout, func() {
-			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or the TLS alert waits behind a blocked write
+			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or Close's TLS alert would wait for a blocked write
 			c.socket.Close()
 		})
 		defer forceClose.Stop()
 		c.abortStreams(cause)
 	}
 
+	// Send the remaining frames. Linger can take seconds, so it runs without the lock.
 	err := c.out.flush(c.out.queued, writeNow)
 	c.mu.Unlock()
 	if err == nil {
@@ -314,8 +326,9 @@ func (c *conn) abortStreams(cause error) {
 		s.abort(io.ErrUnexpectedEOF)
 	}
 
+	// The Framer reports a frame that is too short for its type as io.ErrUnexpectedEOF.
 	code, isViolation := errors.AsType[h2.ConnectionError](cause)
-	if errors.Is(cause, h2.ErrFrameTooLarge) || cause == io.ErrUnexpectedEOF { // the Framer's error for a short frame
+	if errors.Is(cause, h2.ErrFrameTooLarge) || cause == io.ErrUnexpectedEOF {
 		code = h2.ConnectionError(h2.ErrCodeFrameSize)
 		isViolation = true
 	}

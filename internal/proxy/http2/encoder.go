@@ -37,7 +37,7 @@ const (
 // a final response.
 func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byte {
 	e.writeNumberField(":status", int64(status))
-	hasDate := status < http.StatusOK
+	hasDate := status < http.StatusOK // a 1xx response needs no Date
 	for _, f := range h {
 		hasDate = hasDate || f.Is("Date")
 		if isValidResponseField(f) {
@@ -45,7 +45,7 @@ func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byt
 		}
 	}
 
-	if length >= 0 && message.HasBody(http.MethodGet, status) {
+	if length >= 0 && message.HasBody(http.MethodGet, status) { // HEAD gets the same Content-Length as GET
 		e.writeNumberField("content-length", length)
 	}
 	if !hasDate {
@@ -55,7 +55,7 @@ func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byt
 }
 
 func (e *encoder) encodeTrailer(h message.Header) []byte {
-	e.fieldCount = maxRecentFields // keep trailers out of recent, which the next header can use better
+	e.fieldCount = maxRecentFields // makes writeField leave e.recent alone, so that the next header can reuse it
 	for _, f := range h {
 		if isValidResponseField(f) {
 			e.writeField(f)
@@ -78,6 +78,7 @@ func (e *encoder) writeNumberField(name string, n int64) {
 
 // writeField adds a field to the current block. It reuses the strings at the same position in e.recent if they match.
 func (e *encoder) writeField(f message.Field) {
+	// HPACK keeps the strings, so it needs a copy. Store the copy in e.recent if the field is small and there is room.
 	copied := new(message.Field)
 	if e.fieldCount < maxRecentFields && len(f.Name)+len(f.Value) <= maxRecentFieldSize {
 		if e.fieldCount == len(e.recent) {
@@ -87,6 +88,7 @@ func (e *encoder) writeField(f message.Field) {
 		e.fieldCount++
 	}
 
+	// Copy only what differs from the field that the previous block had at this position.
 	if !copied.Is(f.Name) {
 		copied.Name = strings.Clone(strings.ToLower(f.Name))
 	}

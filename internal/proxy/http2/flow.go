@@ -20,8 +20,8 @@ func (f *inflow) consume(n int64) bool {
 	return f.available >= 0
 }
 
-// takeIncrement returns the freed bytes to the window, and returns the increment to send in WINDOW_UPDATE. It returns 0
-// while the increment would be below minIncrement and the client still has enough window.
+// takeIncrement adds the freed bytes to the window, and returns their number for a WINDOW_UPDATE frame. To avoid tiny
+// updates, it returns 0 until they reach minIncrement or the size of the remaining window.
 func (f *inflow) takeIncrement(minIncrement int64) (increment int64) {
 	if f.freed >= min(minIncrement, f.available) {
 		increment = f.freed
@@ -90,7 +90,7 @@ func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
 	c := s.conn
 	flow := &s.conn.outflow
 	s.needsWindow = needsWindow
-	if s.err != nil || (s.canSend() && flow.nextSender() == nil) {
+	if s.err != nil || (s.canSend() && flow.nextSender() == nil) { // failed, or free to send with nobody ahead
 		return s.err
 	}
 
@@ -104,12 +104,13 @@ func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
 		wait.since = time.Now()
 	}
 
+	// Wait in line. The deadline grows with the number of senders, because they all share the client's bandwidth.
 	flow.waiting = append(flow.waiting, s)
 	for s.err == nil && flow.nextSender() != s {
 		wait.maxSenders = max(wait.maxSenders, flow.activeSenders)
 		deadline := wait.since.Add(time.Duration(wait.maxSenders) * c.server.WriteTimeout)
 		if !waitUntil(&s.changed, deadline) {
-			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded)
+			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded) // sets s.err, which ends the loop
 		}
 	}
 

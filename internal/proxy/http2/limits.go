@@ -38,23 +38,24 @@ const (
 	handlerSlotTimeout = time.Second
 )
 
-// An allowance starts with allowanceBurst tokens, and refills to that level over time. Each setting in a SETTINGS frame
-// costs as much as a frame. After an upload is reset, allowanceBurst DATA frames still in flight are free.
+// An allowance starts with allowanceBurst tokens, and refills to that level over time. A frame costs one token, and so
+// does each setting in a SETTINGS frame.
 const (
 	allowanceBurst = 1000
 	refillInterval = 10 * time.Millisecond // per token
 )
 
-// Tokens that useful work adds to the frame allowance. Clients respond to DATA with WINDOW_UPDATE for both stream and
-// connection, some after every small read, and gRPC measures the bandwidth with PING.
+// Requests and response data earn tokens for the frame allowance, because they make normal clients send control frames.
+// Clients answer DATA with WINDOW_UPDATE for both stream and connection, some after every small read. gRPC clients also
+// send PING to measure the bandwidth.
 const (
 	tokensPerRequest   = 8
 	tokensPerDataFrame = 4
 	bytesPerToken      = 256
 )
 
-// allowance is a token bucket for frames that are normal alongside requests, but a flood without them. The zero value
-// is full.
+// allowance is a token bucket that limits control frames. Such frames are normal alongside requests, but a flood on
+// their own. The zero value is a full bucket.
 type allowance struct {
 	spent      int64 // negative when tokens were saved up, since a client may react to a whole window at once
 	refilledAt time.Time

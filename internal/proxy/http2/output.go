@@ -20,7 +20,7 @@ const (
 
 var bufferPool = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// writeNow is the yield argument of output.flush that writes without letting other streams add frames first.
+// writeNow is a value for the yield argument of output.flush. It writes at once, without waiting for other streams.
 const writeNow = false
 
 // output queues frames for the socket. A goroutine that needs to flush and finds no write in progress writes the frames
@@ -32,7 +32,7 @@ type output struct {
 	writeDone sync.Cond // signalled after each write to the socket
 
 	pending       []byte
-	buffer        *[bufferSize]byte // backs pending; nil while that holds only control frames, which no budget covers
+	buffer        *[bufferSize]byte // backs pending; nil with only control frames, as no memory budget would cover it
 	controlFrames int               // control frames in pending
 
 	queued, written  uint64 // total bytes over the connection's lifetime
@@ -69,6 +69,7 @@ func (o *output) Write(frame []byte) (int, error) {
 // queueFrame queues a response frame. It bypasses the Framer, which would copy the payload again and retain a buffer of
 // that size.
 func (o *output) queueFrame(kind h2.FrameType, flags h2.Flags, id uint32, payload []byte) {
+	// The frame header is a 24-bit length, an 8-bit type, the flags and the stream ID.
 	b := binary.BigEndian.AppendUint32(o.pending, uint32(len(payload))<<8|uint32(kind))
 	b = append(b, byte(flags))
 	b = binary.BigEndian.AppendUint32(b, id)
@@ -120,7 +121,8 @@ func (o *output) flush(end uint64, yield bool) error {
 	return nil
 }
 
-// writePending writes all pending frames in one call. It releases conn.mu during the write.
+// writePending writes all pending frames in one call, and releases conn.mu meanwhile. With yield, it first lets other
+// goroutines run, so that their frames join the same write.
 func (o *output) writePending(yield bool) {
 	mu := o.writeDone.L
 	o.writing = true
@@ -130,6 +132,7 @@ func (o *output) writePending(yield bool) {
 		mu.Lock()
 	}
 
+	// Take the pending frames, so that streams can queue new ones during the write.
 	frames := o.pending
 	buffer := o.buffer
 	o.pending = nil
@@ -158,6 +161,7 @@ func (o *output) writePending(yield bool) {
 // flushSoon flushes from another goroutine, for callers that must not block on the client. It counts the last queued
 // frame as a control frame.
 func (o *output) flushSoon() {
+	// Start the goroutine unless it is running. It needs conn.mu, so it sees the offset that is set below.
 	if o.asyncFlushOffset == 0 {
 		go func() {
 			o.writeDone.L.Lock()

@@ -61,7 +61,7 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 	if err != nil {
 		return err
 	}
-	return c.chargeAllowance(&c.frameAllowance, 1)
+	return c.chargeAllowance(&c.frameAllowance, 1) // these frames carry no request, so each costs a token
 }
 
 // chargeAllowance takes n tokens from bucket. A small overdraft only drains the connection, so that a client that is
@@ -88,7 +88,7 @@ func (c *conn) rejectStream(id uint32, code h2.ErrCode, cause error) error {
 		return errProtocol
 	case s != nil:
 		s.reset(code, message.ErrAmbiguousFraming)
-	case id > c.lastResetID && id <= c.lastAcceptedID:
+	case id > c.lastResetID && id <= c.lastAcceptedID: // neither reset already, nor excluded by GOAWAY
 		c.sendReset(id, code)
 	}
 
@@ -123,13 +123,15 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	switch {
 	case !c.recordNewStream(id):
 		return c.receiveTrailer(f)
-	case id > c.lastAcceptedID:
+	case id > c.lastAcceptedID: // the final GOAWAY has excluded this stream, so ignore it
 		return c.chargeAllowance(&c.resetAllowance, 1)
 	case len(c.streams) == message.MaxStreams:
 		return c.rejectStream(id, h2.ErrCodeRefusedStream, nil)
 	case f.Truncated || len(f.RegularFields()) > message.MaxHeaderFields:
+		// The header is too large. Answer 431 without running the Handler, and tell the client to stop any upload.
+		const endStream = true
 		c.server.Rejections.Inc(message.HeaderTooLarge)
-		c.out.queueHeader(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, true)
+		c.out.queueHeader(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, endStream)
 		c.out.flushSoon()
 		if !f.StreamEnded() {
 			c.sendReset(id, h2.ErrCodeNo)
@@ -167,7 +169,7 @@ func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
 		return c.rejectStream(f.StreamID, h2.ErrCodeStreamClosed, nil)
 	case err != nil:
 		return c.rejectStream(s.id, h2.ErrCodeProtocol, err)
-	case !s.upload.addData(nil, true):
+	case !s.upload.addData(nil, true): // ends the upload, and fails if the body is shorter than its Content-Length
 		return c.rejectStream(s.id, h2.ErrCodeProtocol, errContentLength)
 	}
 	return nil
@@ -198,15 +200,17 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	case !s.upload.addData(content, f.StreamEnded()):
 		err = c.rejectStream(id, h2.ErrCodeProtocol, errContentLength)
 	default:
+		// The data is buffered. Nobody will read the padding, so return its share of the window at once.
 		padding := size - int64(len(content))
 		s.upload.returnWindow(padding)
-		if len(content) == 0 {
+		if len(content) == 0 { // empty frames cost a token, to limit floods
 			return c.chargeAllowance(&c.frameAllowance, 1)
 		}
 		c.frameAllowance.addTokens(1)
 		return nil
 	}
 
+	// The frame was discarded. That costs a token, unless it may belong to an upload that we have just reset.
 	c.returnConnWindow(size)
 	if c.freeDataFrames > 0 && len(content) > 0 {
 		c.freeDataFrames--
@@ -228,6 +232,7 @@ func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
 	return c.chargeAllowance(&c.resetAllowance, 1)
 }
 
+// receiveWindowUpdate enlarges the send window of a stream, or of the connection if the stream ID is 0.
 func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
 	s := c.streams[f.StreamID]
 	switch {

@@ -108,7 +108,7 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 			dst = &r.Target
 		}
 
-		if dst == nil || *dst != "" || f.Value == "" {
+		if dst == nil || *dst != "" || f.Value == "" { // unknown, repeated or empty
 			return errBadTarget
 		}
 		*dst = f.Value
@@ -118,7 +118,7 @@ func readTarget(r *message.Request, pseudo []hpack.HeaderField) error {
 	validScheme := scheme == "https" || scheme == "http"
 	validPath := strings.HasPrefix(r.Path, "/") || (r.Target == "*" && r.Method == http.MethodOptions)
 	valid := r.Method != "" && validScheme && validPath && !strings.ContainsAny(r.Path, " \t")
-	if r.Method == http.MethodConnect {
+	if r.Method == http.MethodConnect { // has only :method and :authority
 		valid = len(pseudo) == 2 && r.Host != ""
 		r.Target = r.Host
 	}
@@ -140,6 +140,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 	for _, f := range fields {
 		switch f.Name {
 		case "host":
+			// Host may appear once, and must match :authority if that is set. It is not stored in r.Header.
 			r.Host = cmp.Or(r.Host, f.Value)
 			hosts++
 			if hosts > 1 || !sameHost(f.Value, r.Host, frame.PseudoValue("scheme")) {
@@ -148,7 +149,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 			continue
 		case "content-length":
 			length, ok := message.ParseNumber(f.Value, 10)
-			if !ok || r.Body.Length != message.UnknownLength {
+			if !ok || r.Body.Length != message.UnknownLength { // invalid or repeated
 				return errContentLength
 			}
 			r.Body.Length = length
@@ -158,9 +159,10 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 		r.Header.Add(textproto.CanonicalMIMEHeaderKey(f.Name), textproto.TrimString(f.Value))
 	}
 
-	if cookies > 1 { // RFC 9113, section 8.2.3
+	// HTTP/2 may split Cookie into several fields, but HTTP/1.1 needs a single one (RFC 9113, section 8.2.3).
+	if cookies > 1 {
 		r.Header.Set("Cookie", r.Header.JoinWith("Cookie", "; "))
-		if cap(r.Header) > 4*len(r.Header) { // no budget covers the capacity left by the merged cookies
+		if cap(r.Header) > 4*len(r.Header) { // free the unused capacity, which no memory budget would cover
 			r.Header = slices.Clone(r.Header)
 		}
 	}

@@ -44,7 +44,7 @@ func (s *stream) WriteInterim(status int, h message.Header) {
 // after a reset, so that the request's memory budget also covers its queued frames.
 func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	if r.CloseConn && s.closeConnAfterResponse(r) {
-		return 0, nil
+		return 0, nil // closeConnAfterResponse has queued the response itself
 	}
 
 	switch {
@@ -56,15 +56,16 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 		sent, err = s.sendStream(r)
 	}
 
+	// After a redirect or an error the client may still be uploading. A reset right now could make it drop the body.
 	if s.upload != nil && sent > 0 && r.Status >= http.StatusMultipleChoices {
 		s.delayReset()
 	}
 	return sent, err
 }
 
-// closeConnAfterResponse starts a graceful shutdown of the connection, and reports whether it has also queued r. It
-// queues a response without a body, because an overload rejection is not covered by any budget and so must not wait for
-// the client.
+// closeConnAfterResponse starts a graceful shutdown of the connection. If r has no body, it also queues r and returns
+// true. Such a response, for example an overload rejection, is not covered by a memory budget and must not wait for the
+// client.
 func (s *stream) closeConnAfterResponse(r *message.Response) (queued bool) {
 	c := s.conn
 	c.mu.Lock()
@@ -121,12 +122,14 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	src := r.Body.Stream
 	length := r.Body.Length
 	for p := (responsePart{head: r}); err == nil; p.head = nil {
+		// The first part carries the header, which must not wait for body data. Later parts may block on the read.
 		n := 0
 		if p.head == nil || src.Ready() {
 			n, err = src.Read(block[:])
 		}
 		total := sent + int64(n)
 		wrongLength := length >= 0 && (total > length || (err == io.EOF && total < length))
+		// The body contradicts its Content-Length. Drop this read, and fail without ending the stream.
 		if wrongLength {
 			n = 0
 			err = errResponseLength
@@ -166,12 +169,13 @@ func (s *stream) sendPart(p responsePart) error {
 	return err
 }
 
-// queuePart queues the frames for p, waiting for the stream's turn before each step. It and the functions below require
-// conn.mu.
+// queuePart queues the header, the content and the trailer of p, and waits for the stream's turn before each. The
+// caller holds conn.mu, as for the rest of this file.
 func (s *stream) queuePart(p responsePart) error {
 	var wait turnWait
 	hasTrailer := slices.ContainsFunc(p.trailer, isValidResponseField)
 	endsWithoutTrailer := p.last && !hasTrailer
+	// Each round queues one piece. The last piece of the response ends the stream, which sets s.responseQueued.
 	for p.head != nil || len(p.content) > 0 || (p.last && !s.responseQueued) {
 		needsWindow := p.head == nil && len(p.content) > 0
 		if err := s.awaitTurn(needsWindow, &wait); err != nil {
@@ -183,7 +187,7 @@ func (s *stream) queuePart(p responsePart) error {
 		case p.head != nil:
 			s.queueHead(p.head, endsWithoutTrailer && len(p.content) == 0)
 			p.head = nil
-		case len(p.content) > 0 || endsWithoutTrailer:
+		case len(p.content) > 0 || endsWithoutTrailer: // an empty DATA frame can end the stream
 			p.content = s.queueData(p.content, endsWithoutTrailer)
 		default:
 			s.conn.out.queueTrailer(s.id, p.trailer)
@@ -193,6 +197,7 @@ func (s *stream) queuePart(p responsePart) error {
 	return s.err
 }
 
+// queueHead queues a response header. A final response refunds one reset token, and cancels any pending "100 Continue".
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
 		s.conn.resetAllowance.refundToken()
@@ -212,6 +217,7 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	s.windowDelta -= int64(n)
 	c.outflow.window -= int64(n)
 	end = end && len(rest) == 0
+	// Sending data earns tokens for the client's WINDOW_UPDATE frames, unless the client forces tiny frames.
 	if n >= minUsefulWindow || len(rest) == 0 {
 		c.frameAllowance.addTokens(tokensPerDataFrame + n/bytesPerToken)
 	}

@@ -60,7 +60,8 @@ func (s *Server) Serve(socket net.Conn, info *message.Conn, onClosed func()) {
 	}()
 }
 
-// Shutdown sends GOAWAY to each client: after its next request, or at the times described in wire.ConnTracker.Shutdown.
+// Shutdown sends GOAWAY to each client after its next request. Clients that send no request get it after linger or
+// firstRequestTimeout; see wire.ConnTracker.Shutdown.
 func (s *Server) Shutdown(ctx context.Context, linger, firstRequestTimeout time.Duration) {
 	s.workers.stop()
 	s.conns.Shutdown(ctx, linger, firstRequestTimeout)

@@ -36,8 +36,9 @@ var streamPool = sync.Pool{New: func() any { return new(stream) }}
 // acquireHandlerSlot reserves one of the connection's Handler slots, and reports whether it got one. The caller holds
 // conn.mu.
 //
-// If all slots are taken, some belong to closed streams whose Handlers will return soon, so it waits briefly. Queueing
-// would hold memory that no budget covers, and refusing at once would hurt browsers that navigate to another page.
+// If all slots are taken, it waits briefly: some slots then belong to closed streams, whose Handlers will return soon.
+// Queueing the stream would hold memory that no budget covers. Refusing it at once would hurt browsers, which cancel
+// many streams when they navigate to another page.
 func (c *conn) acquireHandlerSlot() bool {
 	c.activeHandlers++
 	for c.activeHandlers > message.MaxStreams {
@@ -98,12 +99,13 @@ func (s *stream) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	// Choose the RST_STREAM code. reset sends it only if the response or the upload is unfinished.
 	code := h2.ErrCodeInternal
 	if s.responseQueued {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (RFC 9113, section 8.1)
 	}
 	if s.err == nil && !s.upload.isComplete() {
-		c.freeDataFrames = allowanceBurst
+		c.freeDataFrames = allowanceBurst // the client keeps sending DATA until it sees the reset
 	}
 
 	s.reset(code, io.ErrClosedPipe)
@@ -122,8 +124,8 @@ func (s *stream) release() {
 	}
 }
 
-// isClosed reports whether the stream was reset, or has ended in both directions. It and the functions below require
-// conn.mu.
+// isClosed reports whether the stream was reset, or has ended in both directions. The caller holds conn.mu, as for the
+// rest of this file.
 func (s *stream) isClosed() bool {
 	return s.err != nil || (s.responseQueued && s.upload.isComplete())
 }

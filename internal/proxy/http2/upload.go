@@ -45,7 +45,7 @@ func (u *upload) addData(content []byte, end bool) bool {
 	}
 
 	grown := u.content.write(content)
-	if u.stream.unaccountedBytes > 0 {
+	if u.stream.unaccountedBytes > 0 { // the request has not been charged to a memory budget yet
 		u.stream.addUnaccounted(grown)
 	}
 
@@ -60,6 +60,7 @@ func (u *upload) returnWindow(n int64) {
 	c.returnConnWindow(n)
 	u.inflow.freed += n
 
+	// Skip the stream's WINDOW_UPDATE if its window already covers the rest of the body, with one frame to spare.
 	needsMoreWindow := u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining
 	if !u.endStreamReceived && needsMoreWindow {
 		c.sendWindowUpdate(u.stream.id, u.inflow.takeIncrement(maxFrameSize/4))
@@ -87,6 +88,8 @@ func (u *upload) readyLocked() bool {
 	return u.readableBytes() > 0 || u.endStreamReceived || u.stream.err != nil
 }
 
+// Read waits for body data, and gives the client new window for the bytes that it returns. If the client waits for "100
+// Continue", the first call sends it.
 func (u *upload) Read(p []byte) (n int, err error) {
 	s := u.stream
 	c := u.stream.conn
@@ -95,7 +98,8 @@ func (u *upload) Read(p []byte) (n int, err error) {
 
 	if u.expectsContinue && s.err == nil {
 		u.expectsContinue = false
-		c.out.queueHeader(s.id, http.StatusContinue, nil, message.UnknownLength, false)
+		const endStream = false
+		c.out.queueHeader(s.id, http.StatusContinue, nil, message.UnknownLength, endStream)
 		c.out.flushSoon()
 	}
 
