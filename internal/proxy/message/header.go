@@ -144,7 +144,8 @@ func (h Header) Upgrade() string {
 
 // DelHopByHop removes the hop-by-hop headers (RFC 9110, section 7.6.1) and the framing headers.
 func (h *Header) DelHopByHop() {
-	var listedInConnection map[string]bool // a map avoids quadratic time with many names and fields
+	// The Connection header can name further hop-by-hop headers. A map avoids quadratic time if it names many.
+	var listedInConnection map[string]bool
 	for value := range h.Values("Connection") {
 		for name := range strings.SplitSeq(value, ",") {
 			name = strings.Trim(name, " \t")
@@ -195,7 +196,7 @@ func (n *NameSet) Has(name string) bool {
 		return false
 	}
 	for _, member := range n[len(name)] {
-		if member[0]|0x20 == name[0]|0x20 && strings.EqualFold(member, name) {
+		if member[0]|0x20 == name[0]|0x20 && strings.EqualFold(member, name) { // |0x20 lower-cases an ASCII letter
 			return true
 		}
 	}

@@ -19,6 +19,7 @@ func ValidHost(host string) bool {
 		}
 	}
 
+	// Only an IPv6 address in brackets may contain colons. It must not have a zone, such as "%eth0".
 	forbidden := ":[]"
 	if len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']' {
 		name = name[1 : len(name)-1]

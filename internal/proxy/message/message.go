@@ -71,7 +71,7 @@ type DialError struct{ Err error }
 func (e DialError) Error() string { return e.Err.Error() }
 func (e DialError) Unwrap() error { return e.Err }
 
-// ErrUnprocessed means that an HTTP/2 backend refused a request, and that the request is not sent to it again.
+// ErrUnprocessed means that an HTTP/2 backend refused a request without processing it, so a retry is safe.
 var ErrUnprocessed = errors.New("the backend has refused the request with REFUSED_STREAM or GOAWAY")
 
 // ErrAmbiguousFraming means that another parser could split the client's bytes into different requests, which allows
@@ -119,10 +119,10 @@ type Conn struct {
 	Session           *TLSSession // nil without TLS
 	// Gateway is the port that has accepted the connection; nil for the ports of Ingresses.
 	Gateway     *GatewayPort
-	Multiplexed bool // also true for HTTP/3, whose streams share a connection and its buffer too
+	Multiplexed bool // HTTP/2 or HTTP/3: several streams share the connection and its buffer
 	// HasHTTP3 says whether the same port serves HTTP/3 now; nil if it never does.
 	HasHTTP3  *atomic.Bool
-	LimitSlot *connlimit.Slot // allows closing between requests; nil without a connection limit
+	LimitSlot *connlimit.Slot // lets the connection limit close it while idle; nil without a limit
 	// Postgres means that the backend must be sent a PostgreSQL SSLRequest before the TLS handshake.
 	Postgres bool
 
@@ -162,7 +162,8 @@ type Request struct {
 	Host   string // with the port, if the client has written one
 	Path   string // escaped, as in the request line
 	Query  string // with the "?" before it; empty if there is none
-	// Header never contains Host. A client's request has all other fields; a Transport omits the framing headers.
+	// Header never contains Host. In a client's request it has all other fields. A Transport skips the framing headers
+	// when it sends the request.
 	Header  Header
 	Body    Body
 	Upgrade string // the protocols that the client wants to switch to
@@ -208,7 +209,7 @@ type Response struct {
 	Header    Header // without hop-by-hop headers
 	Body      Body
 	CloseConn bool // tells the client to send no more requests on this connection
-	Flush     bool // makes Respond wait for the last body bytes, which net/http would send later
+	Flush     bool // Respond must write the last body bytes itself; net/http would delay them
 	// Tunnel is the backend connection after a 101 response, and Upgrade is its new protocol. Closing Body closes the
 	// tunnel.
 	Tunnel  net.Conn
