@@ -29,7 +29,7 @@ type BackendConn struct {
 	lastActiveAt    atomic.Int64 // end of the last write or pause, relative to epoch
 	pauseCount      atomic.Int32
 	nonBlockingRead bool
-	quickAckAt      int64         // value of lastActiveAt when enableQuickAck last took effect
+	quickAckAt      int64         // lastActiveAt at the last TCP_QUICKACK, so that it is set once per write
 	readDeadlineAt  time.Duration // current read deadline, relative to epoch
 
 	pendingCtx context.Context // not yet watched; see WatchContext
@@ -43,13 +43,14 @@ func NewBackendConn(c net.Conn, readTimeout, writeTimeout time.Duration) (*Backe
 	return &BackendConn{Conn: conn, ReadTimeout: readTimeout, AckTimeout: time.Minute, epoch: time.Now()}, err
 }
 
-// Read implements net.Conn. While it blocks, it wakes up to start watching the request's context and to check that the
-// backend's host is still alive.
+// Read implements net.Conn. It fails once the connection has been inactive for ReadTimeout. While it blocks, it also
+// wakes up to start watching the request's context and to check that the backend's host is still alive.
 func (b *BackendConn) Read(p []byte) (int, error) {
 	if b.nonBlockingRead {
 		return b.read(p, readNonBlocking)
 	}
 
+	// All times below are relative to b.epoch. A deferred write is sent by this Read, and counts as activity.
 	now := time.Since(b.epoch)
 	if len(b.deferredWrite) > 0 {
 		b.lastActiveAt.Store(int64(now))
@@ -58,6 +59,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	peer := livenessCheck{nextCheckAt: now + b.AckTimeout}
 	timeoutAt := now + b.ReadTimeout
 	for {
+		// Wake up for the earliest of the read timeout, the liveness check, and the time to start watching the context.
 		wakeAt := min(timeoutAt, peer.nextCheckAt)
 		if b.pendingCtx != nil {
 			watchAt := time.Duration(b.lastActiveAt.Load()) + SlowPathDelay
@@ -68,7 +70,8 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 			}
 		}
 
-		// Keep a deadline that fires a little early: it only costs another iteration.
+		// Setting a deadline has a cost, so keep the old one unless it is too late or about to expire. Waking early only
+		// repeats the loop.
 		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt {
 			if err := b.SetReadDeadline(b.epoch.Add(wakeAt)); err != nil {
 				return 0, err
@@ -84,6 +87,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 			return n, err
 		}
 
+		// The deadline has fired. It is a real timeout only if no pause or write has extended the wait meanwhile.
 		now = time.Since(b.epoch)
 		if b.pauseCount.Load() > 0 {
 			timeoutAt = now + b.ReadTimeout
@@ -137,9 +141,10 @@ func (b *BackendConn) ResumeReadTimeout() {
 	b.pauseCount.Add(-1)
 }
 
-// WatchContext closes the connection if ctx ends before UnwatchContext is called. Watching starts immediately if ctx
-// has a deadline, and otherwise once a Read is still waiting SlowPathDelay after the last write. Only the reading
-// goroutine may call these two methods.
+// WatchContext closes the connection if ctx ends before UnwatchContext is called. If ctx has a deadline, watching
+// starts immediately. Otherwise it starts only when a Read is still waiting SlowPathDelay after the last write.
+//
+// Only the reading goroutine may call WatchContext and UnwatchContext.
 func (b *BackendConn) WatchContext(ctx context.Context) {
 	b.pendingCtx = ctx
 	if _, hasDeadline := ctx.Deadline(); hasDeadline {

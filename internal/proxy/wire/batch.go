@@ -66,6 +66,8 @@ func (b *BatchConn) EnableAsyncWrites() {
 	b.async = true
 }
 
+// Write adds p to the current batch. It sends the batch at once if that is full, or if the connection is neither corked
+// nor asynchronous.
 func (b *BatchConn) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	startsBatch := b.pending == nil
@@ -81,7 +83,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 	switch {
 	case flushNow || err != nil:
 		err = b.flush()
-	case startsBatch && async:
+	case startsBatch && async: // one goroutine per batch; later writes join the batch until it runs
 		go b.flushOrClose()
 	}
 

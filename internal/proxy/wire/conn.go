@@ -79,6 +79,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		return 0, nil
 	}
 
+	// Both calls run tryRecv, which leaves its result in t.n and t.errno. Control runs it just once.
 	t.buf = p
 	if noWait {
 		err = c.raw.Control(c.recvOnce)
@@ -86,7 +87,8 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		err = c.raw.Read(t.trySyscall)
 	}
 
-	// Write sends the rest of the deferred data, because it can wait for buffer space and reports errors.
+	// tryRecv could not send all of the deferred write. Send the rest with Write, which can wait for buffer space and
+	// reports errors, and then read again.
 	if rest := c.deferredWrite; len(rest) > 0 {
 		c.deferredWrite = nil
 		if err == nil || IsTimeout(err) {
@@ -102,7 +104,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 	switch {
 	case err != nil:
 		return 0, err
-	case t.errno == unix.EAGAIN:
+	case t.errno == unix.EAGAIN: // noWait, and no data has arrived
 		return 0, os.ErrDeadlineExceeded
 	case t.errno != 0:
 		return 0, c.opError("read", t.errno)
@@ -131,11 +133,13 @@ func (c *Conn) trySendDeferred(fd uintptr) (incomplete bool) {
 	return len(c.deferredWrite) > 0
 }
 
+// Write sends p, and fails if the peer accepts no data for writeTimeout.
 func (c *Conn) Write(p []byte) (int, error) {
 	t := &c.out
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// raw.Write runs trySend, which consumes t.buf and sets t.errno and t.waited.
 	t.buf = p
 	t.errno = 0
 	t.waited = false
@@ -146,6 +150,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	if err == nil && t.errno != 0 {
 		err = c.opError("write", t.errno)
 	}
+	// trySend has set a deadline for its wait. Clear it, or it would fail a later Write.
 	if err == nil && t.waited && !c.hasWriteDeadline.Load() {
 		err = c.Conn.SetWriteDeadline(time.Time{})
 	}
@@ -159,6 +164,7 @@ func (c *Conn) trySend(fd uintptr) (done bool) {
 	for progress := false; len(t.buf) > 0; progress = true {
 		n, errno := socketSyscall(unix.SYS_SENDTO, fd, t.buf, unix.MSG_NOSIGNAL)
 		if errno == unix.EAGAIN {
+			// The socket is full. Start the timeout on the first wait, and restart it if the peer has accepted data since.
 			if (progress || !t.waited) && !c.hasWriteDeadline.Load() {
 				t.waited = true
 				_ = c.Conn.SetWriteDeadline(time.Now().Add(c.writeTimeout)) // an error ends the wait as well

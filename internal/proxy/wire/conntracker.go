@@ -18,8 +18,9 @@ type ConnTracker struct {
 
 // TrackedConn is a connection that a ConnTracker can shut down.
 type TrackedConn interface {
-	// CloseWhenIdle closes the connection once its requests are answered, without blocking. It is called twice during
-	// shutdown; unused is true in the call made when the timeout for a first request expires.
+	// CloseWhenIdle closes the connection once its requests are answered, without blocking. Shutdown calls it twice. With
+	// unused false, the target is connections between requests. With unused true, it is connections that never sent a
+	// request.
 	CloseWhenIdle(unused bool)
 }
 

@@ -13,8 +13,7 @@ import (
 // pings, and TCP_USER_TIMEOUT also drops a live peer whose window stays closed.
 type livenessCheck struct {
 	nextCheckAt time.Duration // relative to BackendConn.epoch
-	// the previous check failed
-	suspect bool
+	suspect     bool          // the previous check failed
 }
 
 // isPeerDead runs the check if it is due. It returns true only after two failures in a row, because an ACK may be in
@@ -24,9 +23,11 @@ func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 		return false
 	}
 
+	// remaining is how much of AckTimeout is left since the last ACK. The Last_* fields are ages in milliseconds.
 	tcp := b.tcpInfo()
 	remaining := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
-	// Zero-window probes are up to two minutes apart, so a single lost probe proves nothing.
+	// The peer owes an ACK if data was retransmitted since its last ACK, or if probes went unanswered. One lost probe
+	// proves nothing, because zero-window probes are up to two minutes apart.
 	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
 
 	wasSuspect := l.suspect
