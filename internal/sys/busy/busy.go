@@ -14,7 +14,8 @@ import (
 const (
 	// A timeout is counted in steps, so that a stall of the whole machine uses up only one of them.
 	timeoutSteps = 10
-	// A process may spin forever, so work extends a timeout at most to this multiple, and by at most maxExtension.
+	// A process may spin forever. A timeout therefore grows at most to maxTimeoutFactor times its length, and never by
+	// more than maxExtension.
 	maxTimeoutFactor = 50
 	maxExtension     = 10 * time.Minute
 )
@@ -25,6 +26,7 @@ func WithTimeout(ctx context.Context, timeout time.Duration, pid int) (context.C
 	return withTimeout(ctx, timeout, func() activity { return readActivity(pid) })
 }
 
+// withTimeout cancels the returned context after timeoutSteps idle steps. read reports the activity of the process.
 func withTimeout(ctx context.Context, timeout time.Duration,
 	read func() activity) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -35,6 +37,8 @@ func withTimeout(ctx context.Context, timeout time.Duration,
 		before := read()
 		for idle := 0; idle < timeoutSteps && wake.Sleep(ctx, step) == nil; {
 			now := read()
+			// A step is busy if the process waits for the disk, or was runnable for over half of it. Busy steps use up the
+			// extension first; after that they count as idle.
 			if extension > 0 && (now.waitsForDisk || now.runnable-before.runnable > step/2) {
 				extension -= step
 			} else {
