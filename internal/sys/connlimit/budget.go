@@ -14,14 +14,14 @@ import (
 // Budget limits the file descriptors and the memory that the HTTP proxies of a process use for requests. Each request
 // holds a Claim, which covers one backend connection at a time.
 //
-// A client gets another Claim only while it holds less than is still free, so there is always room for the next
-// client. A host may hold three times the free amount, and a namespace seven times.
+// A client gets another Claim only while the amount that it holds is smaller than the free amount. This always leaves
+// room for the next client. A host may hold three times the free amount, and a namespace seven times.
 type Budget struct {
 	// SpareFiles is how many files may hold buffered bodies. The same number is available for UDP sessions.
 	SpareFiles int
 
-	// fastClaims counts the claims that can be acquired without the lock and without a fairness check. A proxy rarely has
-	// more requests than that.
+	// fastClaims is how many more claims can be acquired without the lock and without a fairness check. These claims are
+	// enough for nearly all normal traffic.
 	fastClaims  atomic.Int64
 	halfUsed    atomic.Bool // half of the budget is in use, so even fast claims must be checked for fairness
 	sockets     backendSockets
@@ -50,9 +50,11 @@ type resourceAmounts [numResources]int64
 const memoryPerRequest = 128 << 10
 
 func newBudget(files int, memory int64, log *slog.Logger) *Budget {
+	// Set aside one share of spare files for buffered bodies, and one for UDP sessions. Backend sockets get the rest.
+	// There are fewer claims than sockets, so that closing idle sockets always makes room for a request.
 	spare := max(files/16, 1)
-	claims := int64(files - 4*spare) // fewer than sockets, so that closing the idle ones always helps
-	quick := min(claims, memory/memoryPerRequest) / 8
+	claims := int64(files - 4*spare)
+	quick := min(claims, memory/memoryPerRequest) / 8 // an eighth of the budget goes to fast claims
 	b := &Budget{
 		SpareFiles:  spare,
 		sockets:     backendSockets{free: files - 2*spare, byOwner: map[IdleCloser]int{}},
@@ -98,6 +100,7 @@ type Claim struct {
 
 // Acquire claims the resources for one request, plus extraMemory bytes.
 func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
+	// Try a fast claim first, which needs no lock. If none is left, undo the decrement.
 	if extraMemory == 0 && !b.halfUsed.Load() {
 		if b.fastClaims.Add(-1) >= 0 {
 			return Claim{budget: b}, true
@@ -107,8 +110,8 @@ func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
 	return b.acquireChecked(h, resourceAmounts{1, memoryPerRequest + extraMemory})
 }
 
-// IsOverFairShare reports whether a namespace holds as much as is still free. Optional work for it should then be
-// skipped.
+// IsOverFairShare reports whether a namespace holds at least as much of a resource as remains free. Optional work for
+// that namespace should then be skipped.
 func (b *Budget) IsOverFairShare(namespace string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -128,6 +131,7 @@ func (b *Budget) acquireChecked(h Holder, wanted resourceAmounts) (c Claim, ok b
 
 	for _, level := range h.shareLevels() {
 		for r, held := range b.held[level.key] {
+			// The empty key is the client account of the proxy's own requests, which has no limit.
 			if level.key != (Holder{}) && wanted[r] > 0 && held/level.maxFactor >= b.free[r] {
 				b.recordRefusal(r, h)
 				return c, false
@@ -159,6 +163,7 @@ func (b *Budget) account(c Claim, sign int64) {
 	b.halfUsed.Store(2*b.free[resourceMemory] <= b.total[resourceMemory] ||
 		2*b.free[resourceFiles] <= b.total[resourceFiles])
 
+	// Update the accounts of the client, the host and the namespace, and forget those that hold nothing.
 	for _, l := range c.holder.shareLevels() {
 		if held := add(b.held[l.key], sign); held == (resourceAmounts{}) {
 			delete(b.held, l.key)
@@ -171,8 +176,8 @@ func (b *Budget) account(c Claim, sign int64) {
 // Release returns the claim to its Budget. It is safe to call twice.
 func (c *Claim) Release() {
 	switch b := c.budget; {
-	case b == nil:
-	case c.amount == resourceAmounts{}:
+	case b == nil: // already released
+	case c.amount == resourceAmounts{}: // a fast claim
 		b.fastClaims.Add(1)
 	default:
 		b.mu.Lock()

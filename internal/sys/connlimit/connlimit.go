@@ -76,6 +76,7 @@ func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 // memoryPerConnection is four times what a connection needs with TLS and an unfinished request.
 const memoryPerConnection = 256 << 10
 
+// groupByName returns the group of a listener, and creates it on first use. "dns/node1" belongs to the group "dns".
 func (l *Limits) groupByName(name string) *listenerGroup {
 	name, _, _ = strings.Cut(name, "/")
 	l.mu.Lock()
@@ -132,6 +133,7 @@ func (g *listenerGroup) admit(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
+	// Loop while the group is full or the client has half of it. Evicting calls release, which takes g.mu.
 	for g.open >= g.limit || (client.IsValid() && g.clients[client] >= g.limit/2) {
 		if c := g.pickIdleConn(client); c != nil {
 			g.evicted++
@@ -163,7 +165,7 @@ func (g *listenerGroup) release(client netip.Addr) {
 	defer g.mu.Unlock()
 	g.open--
 	if g.open < g.limit/4 {
-		g.limitLogged = false // log the next time again
+		g.limitLogged = false // the load has dropped, so warn again at the next overload
 	}
 	if !client.IsValid() {
 		return
@@ -197,6 +199,7 @@ type listener struct {
 	group *listenerGroup
 }
 
+// Accept returns the next connection that is within the limits. It closes those that are not.
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
@@ -213,6 +216,7 @@ func (l *listener) Accept() (net.Conn, error) {
 			continue
 		}
 
+		// Closing the connection frees its place in the group. Only a TCP connection has a Slot, and so can be evicted.
 		leave := sync.OnceFunc(func() { l.group.release(client) })
 		if t, ok := c.(*net.TCPConn); ok {
 			counted := &TCPConn{TCPConn: t, Slot: Slot{release: leave, group: l.group, client: client}}

@@ -23,7 +23,8 @@ type Slot struct {
 	group   *listenerGroup
 	client  netip.Addr
 
-	// the number of requests minus 1, so slotIdle if there are none; near slotClosed once closed
+	// activeRequests is the number of requests minus 1, so it is slotIdle if there are none. Closing sets it to
+	// slotClosed, which is so low that later requests cannot make it valid again.
 	activeRequests         atomic.Int32
 	idleSince              atomic.Int64 // in Unix nanoseconds; 0 if it is not in the idle lists
 	globalElem, clientElem *list.Element
@@ -35,12 +36,12 @@ const (
 	slotClosed = math.MinInt32 / 2
 )
 
-// idleOrderPrecision is how often a connection moves to the end of the idle list at most. In between, a request needs
-// no lock.
+// idleOrderPrecision is the minimum time between two moves of a connection to the end of the idle list. Requests in
+// between need no lock.
 const idleOrderPrecision = 100 * time.Millisecond
 
-// BeginRequest marks the connection as busy. It returns false if the connection was closed, so that no response could
-// be sent.
+// BeginRequest marks the connection as busy. It returns false if the connection is already closed, and so cannot carry
+// a response.
 func (c *Slot) BeginRequest() bool { return c == nil || c.activeRequests.Add(1) > slotIdle }
 
 // EndRequest marks the end of a request, or of the busy state that a new Slot starts in.
@@ -52,6 +53,7 @@ func (c *Slot) EndRequest(now time.Time) {
 		return
 	}
 
+	// The connection is idle now. Move it to the end of the idle lists, unless it has been closed meanwhile.
 	c.group.mu.Lock()
 	defer c.group.mu.Unlock()
 	if c.activeRequests.Load() >= slotIdle {
@@ -75,9 +77,10 @@ func (c *Slot) Release() {
 	c.release()
 }
 
-// pickIdleConn returns the idle connection to close so that a client can connect, or nil. A client with many
-// connections loses one of its own. Otherwise it could push out other clients before their first request. The caller
-// must hold g.mu.
+// pickIdleConn returns an idle connection to close so that client can connect, or nil. The caller must hold g.mu.
+//
+// A client with more than an eighth of the group loses one of its own connections first. Otherwise it could push out
+// other clients before their first request. A client with half of the group never displaces another client.
 func (g *listenerGroup) pickIdleConn(client netip.Addr) (c *Slot) {
 	if g.clients[client] > g.limit/8 {
 		c = g.idle.takeOldest(g.idle.byClient[client])
@@ -94,6 +97,7 @@ type idleConns struct {
 	byClient map[netip.Addr]*list.List
 }
 
+// push moves a connection to the end of the global list and of its client's list, or adds it there.
 func (i *idleConns) push(c *Slot, now time.Time) {
 	c.idleSince.Store(now.UnixNano())
 	if c.globalElem != nil {

@@ -21,6 +21,9 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 	g := b.limits.groupByName(proxyGroup)
 	client := ClientKey(from)
 	window := b.HTTP3Window()
+
+	// count adjusts the group's handshakes and this client's QUIC connections, and reports whether both are within their
+	// limits. It counts even if they are not, so the caller must undo a refused call.
 	count := func(handshakes, conns int) (fits bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -46,6 +49,7 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 		return nil
 	}
 
+	// The slot counts as a handshake until handshakeDone, and as a connection until release.
 	h := &QUICSlot{
 		Slot:          Slot{group: g, client: client},
 		handshakeDone: sync.OnceFunc(func() { count(-1, 0) }),

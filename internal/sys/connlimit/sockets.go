@@ -46,7 +46,8 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 	return WithCloseHook(c.(Socket), leave), nil
 }
 
-// reserve counts one more socket, and reports whether there was room for it.
+// reserve counts one more socket, and reports whether there was room for it. At the limit, it first makes all pools
+// close their idle connections.
 func (s *backendSockets) reserve(owner IdleCloser) bool {
 	s.opening.Lock()
 	defer s.opening.Unlock()
@@ -64,7 +65,8 @@ func (s *backendSockets) reserve(owner IdleCloser) bool {
 		}
 	}
 
-	for range 20 { // net/http ends the dials of cancelled requests in other goroutines
+	// Retry for about 20 ms, because net/http frees the sockets of cancelled dials in other goroutines.
+	for range 20 {
 		if s.adjust(owner, 1) {
 			return true
 		}

@@ -18,8 +18,9 @@ func (b *Budget) HTTP2Window() FlowControlWindow { return b.flowControlWindow(1<
 // needs about 60 bytes of memory for a frame with one byte of data.
 func (b *Budget) HTTP3Window() FlowControlWindow { return b.flowControlWindow(64<<10, 64) }
 
-// flowControlWindow lets one connection fill an eighth of the memory at most. Twelve streams allow eight waiting
-// uploads, because quic-go grants nothing more while three quarters of its window are unread.
+// flowControlWindow sizes a connection's window for 2 to 12 streams, aiming at an eighth of the memory. overhead is the
+// memory needed per byte of window. Twelve streams allow only eight stalled uploads, because quic-go stops extending a
+// window while three quarters of it are unread.
 func (b *Budget) flowControlWindow(stream, overhead int64) FlowControlWindow {
 	memory := stream * overhead
 	return FlowControlWindow{
