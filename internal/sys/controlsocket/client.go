@@ -154,6 +154,7 @@ func requestJSON[T any](
 	return answer, nil
 }
 
+// do sends a request. If the status is not 200, the response body becomes the text of the error.
 func (c *Client) do(ctx context.Context, method, path string, q url.Values, body io.Reader) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.base.String()+path+"?"+q.Encode(), body)
 	if err != nil {

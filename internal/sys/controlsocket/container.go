@@ -85,7 +85,9 @@ func Pipe(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 
-	go func() { // this goroutine runs until the process exits; the server then cancels any request in progress
+	// Nobody waits for this goroutine, because its read of the input cannot be interrupted. When the input ends, the
+	// half-close makes the server cancel any request in progress.
+	go func() {
 		_, _ = io.Copy(conn, in)
 		_ = conn.CloseWrite()
 	}()

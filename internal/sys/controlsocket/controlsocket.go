@@ -147,7 +147,7 @@ func (b Backend) podRoutes() *http.ServeMux {
 		return b.Diff(r.Context(), q, w)
 	}))
 
-	// may be a long list
+	// The list of flows may be long, so it is not buffered.
 	mux.HandleFunc("GET /flows", streamingHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return 0, b.Flows(r.Context(), q, w)
 	}))
@@ -174,6 +174,7 @@ func (b Backend) ReadOnlyMux() *http.ServeMux {
 	return mux
 }
 
+// routes returns all routes of an instance's control socket, including those that change something.
 func (b Backend) routes() http.Handler {
 	mux := withProfiles(b.ReadOnlyMux())
 	mux.HandleFunc("GET /explain", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
@@ -293,7 +294,7 @@ func writeError(w http.ResponseWriter, err error) {
 	if errors.Is(err, ErrNotFound) {
 		code = http.StatusNotFound
 	}
-	http.Error(w, strings.TrimSuffix(err.Error(), ": "+ErrNotFound.Error()), code) // the status code already says so
+	http.Error(w, strings.TrimSuffix(err.Error(), ": "+ErrNotFound.Error()), code) // drop ": not found"; the 404 says that
 }
 
 // flushWriter flushes the HTTP response after every write.
