@@ -49,6 +49,7 @@ func New(s *http.Server) *Server {
 		s.ReadHeaderTimeout = defaultHeaderTimeout
 	}
 
+	// During shutdown, every response tells its client to close the connection, unless it is an upgrade.
 	d := &Server{http: s}
 	next := s.Handler
 	observe := s.ConnState
@@ -59,6 +60,7 @@ func New(s *http.Server) *Server {
 		next.ServeHTTP(w, r)
 	})
 
+	// Track the connections that have not sent a request yet, so that Shutdown can wait for them.
 	s.ConnState = func(c net.Conn, state http.ConnState) {
 		if observe != nil {
 			observe(c, state)
@@ -81,6 +83,7 @@ func (d *Server) ServeTLS(l net.Listener) error {
 	return d.serve(l, func(l net.Listener) error { return d.http.ServeTLS(l, "", "") })
 }
 
+// serve registers l for Shutdown and runs serve on it. If Shutdown has already begun, it only closes l.
 func (d *Server) serve(l net.Listener, serve func(net.Listener) error) error {
 	d.mu.Lock()
 	if d.draining.Load() {
@@ -170,7 +173,7 @@ func ServeUntilDone(ctx context.Context, s *http.Server, l net.Listener, grace t
 	}
 
 	err := serve(l)
-	if !stop() {
+	if !stop() { // ctx was canceled and the shutdown has started, so wait for its result
 		return <-ended
 	}
 	return err
