@@ -43,6 +43,7 @@ func panicLocation() string {
 	for more := true; more && len(calls) < shown; {
 		var f runtime.Frame
 		f, more = frames.Next()
+		// Leave out the runtime's own frames, such as panic itself.
 		if !strings.HasPrefix(f.Function, "runtime.") && !strings.HasPrefix(f.Function, "internal/runtime/") {
 			calls = append(calls, fmt.Sprintf("%s/%s:%d", path.Base(path.Dir(f.File)), path.Base(f.File), f.Line))
 		}
