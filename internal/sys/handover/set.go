@@ -34,11 +34,10 @@ type Set struct {
 
 	wrapListener func(name string, l net.Listener) net.Listener // set by WrapListeners; may be nil
 
-	mu        sync.Mutex
-	inherited map[string]*os.File // received from the predecessor, and not requested yet
-	// the sockets that a successor would receive
-	offered    map[string]syscall.Conn
-	successor  *net.UnixConn // receives all sockets that are opened from now on
+	mu         sync.Mutex
+	inherited  map[string]*os.File     // received from the predecessor, and not requested yet
+	offered    map[string]syscall.Conn // the sockets that a successor would receive
+	successor  *net.UnixConn           // receives all sockets that are opened from now on
 	handedOver bool
 }
 
@@ -61,6 +60,7 @@ func (s *Set) WrapListeners(guard func(name string, l net.Listener) net.Listener
 	s.wrapListener = guard
 }
 
+// openListener is Listener without the wrapper from WrapListeners.
 func (s *Set) openListener(name string, open func() (net.Listener, error)) (net.Listener, error) {
 	f := s.takeInherited(name)
 	if f == nil {
@@ -70,7 +70,7 @@ func (s *Set) openListener(name string, open func() (net.Listener, error)) (net.
 	return openAndOffer(s, name, func() (net.Listener, error) {
 		l, err := net.FileListener(f)
 		if u, ok := l.(*net.UnixListener); ok {
-			u.SetUnlinkOnClose(true)
+			u.SetUnlinkOnClose(true) // this process now owns the socket's path
 		}
 		return l, err
 	})
@@ -96,7 +96,7 @@ func (s *Set) storeInherited(name string, f *os.File) {
 	s.inherited[name] = f
 }
 
-// HasPredecessor reports whether there is a predecessor. It keeps serving until NotifyReady is called.
+// HasPredecessor reports whether there is a predecessor. A predecessor keeps serving until NotifyReady is called.
 func (s *Set) HasPredecessor() bool {
 	return s != nil && s.predecessor != nil
 }
@@ -154,7 +154,7 @@ func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error)
 	successor := s.successor
 	s.mu.Unlock()
 
-	if successor != nil {
+	if successor != nil { // a handover has begun, so pass this socket on at once
 		_ = sendSocket(successor, name, c) // an error means that the successor has gone
 	}
 	return sock, nil
@@ -163,10 +163,10 @@ func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error)
 // pruneClosed removes closed sockets from a random sample of the offered ones. That keeps the share of closed sockets
 // small, at a cost that does not grow with their number. The caller must hold s.mu.
 func (s *Set) pruneClosed() {
-	remaining := 32
+	remaining := 32 // open sockets to visit; the order of a map makes the sample random
 	for name, sock := range s.offered {
 		raw, err := sock.SyscallConn()
-		if err != nil || raw.Control(func(uintptr) {}) != nil {
+		if err != nil || raw.Control(func(uintptr) {}) != nil { // Control fails on a closed socket
 			delete(s.offered, name)
 			continue
 		}

@@ -65,6 +65,9 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 	s.inherited = map[string]*os.File{}
 	s.predecessor = c.(*net.UnixConn)
 	s.predecessorDone = make(chan struct{})
+
+	// Canceling ctx interrupts the transfer with an expired deadline. receiveSockets calls stopAbort at the point of no
+	// return, after which ctx is ignored.
 	stopAbort := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stopAbort()
 
@@ -82,8 +85,8 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 	return nil
 }
 
-// receiveSockets receives the sockets. It calls commit before it accepts them, and accepts none if commit returns
-// false.
+// receiveSockets receives the predecessor's sockets, and waits until the predecessor has released its lock and state.
+// It calls commit just before it confirms the receipt, which cannot be undone. If commit returns false, it gives up.
 func (s *Set) receiveSockets(commit func() bool) error {
 	if err := writeMessage(s.predecessor, msgTake); err != nil {
 		return err
@@ -107,7 +110,7 @@ func (s *Set) receiveSockets(commit func() bool) error {
 			if err := writeMessage(s.predecessor, msgHave); err != nil {
 				return err
 			}
-			_ = s.predecessor.SetReadDeadline(time.Time{}) // stopping may take any amount of time
+			_ = s.predecessor.SetReadDeadline(time.Time{}) // the predecessor may take any amount of time to release its state
 		case text == msgYours:
 			return nil
 		default:
@@ -170,9 +173,9 @@ func (s *Set) closeInherited() {
 
 // AwaitSuccessor listens at path for a successor until ctx is canceled. Only root can connect.
 //
-// It sends a successor all open sockets, and then calls release, which must release the lock and the state. Once the
-// successor is ready or has died, it calls end, which must stop everything that only one process may do at a time. It
-// then returns true.
+// When a successor connects, AwaitSuccessor sends it all open sockets and calls release, which must release the lock
+// and the state. Once the successor is ready or has died, AwaitSuccessor calls end and returns true. end must stop
+// everything that only one process may do at a time.
 func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func()) (handed bool, err error) {
 	l, err := listenForSuccessors(path)
 	if err != nil {
@@ -285,13 +288,13 @@ func (s *Set) sendAllSockets(ctx context.Context, c *net.UnixConn) (err error) {
 		return err
 	}
 
-	_ = c.SetReadDeadline(time.Time{}) // starting may take any amount of time
+	_ = c.SetReadDeadline(time.Time{}) // the successor may take any amount of time to start
 	s.mu.Lock()
 	s.handedOver = true
 	s.mu.Unlock()
 	for _, sock := range offered {
 		if u, ok := sock.(*net.UnixListener); ok {
-			u.SetUnlinkOnClose(false)
+			u.SetUnlinkOnClose(false) // the successor still needs the socket's path
 		}
 	}
 	return nil
@@ -336,7 +339,7 @@ func isGone(err error) bool {
 // readMessage reads one message, and the socket that came with it, if any.
 func readMessage(c *net.UnixConn) (text string, file *os.File, err error) {
 	buf := make([]byte, maxMessageSize)
-	oob := make([]byte, unix.CmsgSpace(4))
+	oob := make([]byte, unix.CmsgSpace(4)) // room for one file descriptor
 	n, oobn, _, _, err := c.ReadMsgUnix(buf, oob)
 	if err != nil {
 		return "", nil, err
