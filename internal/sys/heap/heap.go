@@ -18,7 +18,7 @@ func RelaxGCForStartup() (restore func()) { return setStartupGCPercent(400) }
 func TightenGCForStartup() (restore func()) { return setStartupGCPercent(60) }
 
 func setStartupGCPercent(percent int) (restore func()) {
-	if before := debug.SetGCPercent(percent); before != defaultGCPercent {
+	if before := debug.SetGCPercent(percent); before != defaultGCPercent { // GOGC is set, so undo the change
 		debug.SetGCPercent(before)
 		return func() {}
 	}

@@ -21,9 +21,9 @@ const (
 
 // ReleaseWhenIdle makes an idle program collect early and give all free pages back to the system, until ctx ends.
 //
-// A burst leaves many pages nearly empty. Go fills their gaps with new objects, a few of which live for minutes, so the
-// pages never become free. But after a collection, it first reuses the pages that it has just filled. With little
-// garbage between collections, it needs only those, and the others drain.
+// A burst leaves many pages nearly empty. Go fills their gaps with new objects, and a few of those live for minutes, so
+// the pages never become free. After a collection, however, Go first reuses the pages that it filled most recently.
+// With frequent collections those pages are enough, and the nearly empty ones can drain.
 func ReleaseWhenIdle(ctx context.Context) error {
 	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes}.run(ctx)
 }
@@ -53,7 +53,7 @@ func (c idleCollector) run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 		}
-		burst := c.sawBurst
+		burst := c.sawBurst // read it first, because shouldCollect resets it
 		if c.shouldCollect(readHeap()) {
 			if burst {
 				runtime.GC() // a sync.Pool gives up its buffers only at the second collection
@@ -63,8 +63,8 @@ func (c idleCollector) run(ctx context.Context) error {
 	}
 }
 
-// shouldCollect reports whether to collect at this tick. allocated is the total of all allocations, and live is the
-// heap size after the last collection.
+// shouldCollect records one tick, and reports whether to collect now. It never collects during a burst. allocated is
+// the total of all allocations, and live is the heap size after the last collection.
 func (c *idleCollector) shouldCollect(allocated, live uint64) bool {
 	inTick := allocated - c.allocatedAtTick
 	idle := inTick <= maxIdleAllocBytes

@@ -27,6 +27,7 @@ func MemoryLimit() int64 {
 	total, _, _ = strings.Cut(total, "kB")
 	limit(total, 1024)
 
+	// A line is "ID:controllers:path". The controllers are empty in cgroup v2.
 	for line := range strings.Lines(read("proc/self/cgroup")) {
 		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(fields) < 3 || (fields[1] != "" && fields[1] != "memory") {
@@ -38,6 +39,7 @@ func MemoryLimit() int64 {
 			file = "memory.limit_in_bytes"
 		}
 
+		// Walk from the process's cgroup up to the root, because the limit of a parent applies too.
 		for group := path.Join("/", fields[2]); ; group = path.Dir(group) {
 			limit(read("sys/fs/cgroup", fields[1], group, file), 1)
 			if group == "/" {
