@@ -28,6 +28,7 @@ func Read(file string) Map {
 
 // Parse parses the content of UIDMapFile or GIDMapFile.
 func Parse(text []byte) (m Map) {
+	// A line has the first ID inside, the first ID outside, and a count. The maximum count means that all IDs exist.
 	for line := range strings.Lines(string(text)) {
 		var s idRange
 		if _, err := fmt.Sscan(line, &s.first, new(int64), &s.count); err == nil && s.count != math.MaxUint32 {
@@ -47,7 +48,7 @@ func (m Map) Has(id int64) bool {
 
 // FirstMissing returns the lowest id that a partial map lacks.
 func (m Map) FirstMissing() (id int64) {
-	for range m {
+	for range m { // the ranges are not sorted, so each pass may advance by only one of them
 		for _, s := range m {
 			if s.first == id {
 				id += s.count
