@@ -18,8 +18,8 @@ func Lock(path string) (*os.File, error) {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}
 
-	// Any process that can open the file can hold the lock, and earlier versions created some files readable for all
-	// users.
+	// Earlier versions left some lock files readable for all users. Fix that, because anyone who can open the file can
+	// take the lock.
 	err = f.Chmod(0o600)
 	if err == nil {
 		err = flock(f)
