@@ -22,8 +22,8 @@ const (
 	maxBackups = 3
 )
 
-// Rotate rotates a log that has reached MaxSize. It switches the given descriptors to a new file if they write to the
-// log, which loses no line. If none of them does, it trims the log instead.
+// Rotate rotates a log that has reached MaxSize, or recreates a deleted one. Those of the given descriptors that write
+// to the log are switched to the new file, so no line is lost.
 func Rotate(path string, descriptors ...int) error {
 	fi, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -33,6 +33,7 @@ func Rotate(path string, descriptors ...int) error {
 		return nil
 	}
 
+	// Trim the log in place if none of the descriptors writes to it, or if it is too large to keep as a whole.
 	logFDs := descriptorsForLog(path, descriptors)
 	if len(logFDs) == 0 || (err == nil && fi.Size() > 2*MaxSize) {
 		return Trim(path)
@@ -49,6 +50,7 @@ func Rotate(path string, descriptors ...int) error {
 		return err
 	}
 
+	// Dup3 points each descriptor at the new file, without its user noticing.
 	for _, fd := range logFDs {
 		err = errors.Join(err, os.NewSyscallError("dup3", unix.Dup3(int(f.Fd()), fd, 0)))
 	}
