@@ -15,6 +15,7 @@ import (
 // Create makes a new namespace and mounts it at path. If path exists, the error wraps fs.ErrExist.
 func Create(path string) error {
 	dir := filepath.Dir(path)
+	// Create and lock the directory. Retry if a concurrent Delete removes the empty directory in between.
 	var unlock func()
 	for unlock == nil {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -22,7 +23,7 @@ func Create(path string) error {
 		}
 		var err error
 		unlock, err = lockDir(dir)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // Delete may just have removed the empty directory
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -34,6 +35,7 @@ func Create(path string) error {
 		}
 	}
 
+	// Create an empty file as the mount point.
 	f, err := os.OpenFile(path, os.O_RDONLY|os.O_CREATE|os.O_EXCL, 0o444)
 	if err != nil {
 		return fmt.Errorf("create network namespace: %w", err)
@@ -61,7 +63,7 @@ func mountNew(path string) error {
 // an error if path does not exist.
 func Delete(path string) error {
 	err := unix.Unmount(path, unix.MNT_DETACH)
-	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
+	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // EINVAL: nothing is mounted there
 		return fmt.Errorf("unmount network namespace %s: %w", path, err)
 	}
 
@@ -84,7 +86,8 @@ func Delete(path string) error {
 		return fmt.Errorf("remove network namespace %s: %w", path, err)
 	}
 
-	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 { // both Create and iproute2 recreate the directory
+	// After the last namespace, remove the directory and the mount from mountSharedDir. Create and iproute2 recreate both.
+	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 {
 		if dir == Dir {
 			_ = unix.Unmount(dir, unix.MNT_DETACH)
 		}
@@ -100,10 +103,11 @@ func lockDir(dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("open folder of network namespaces: %w", err)
 	}
 
-	for err = unix.EINTR; err == unix.EINTR; {
+	for err = unix.EINTR; err == unix.EINTR; { // wait for the lock, and retry after a signal
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
 	}
 
+	// The directory may have been removed and recreated during the wait. The lock would then be on the old one.
 	var locked, now fs.FileInfo
 	if err == nil {
 		locked, err = f.Stat()
@@ -111,7 +115,7 @@ func lockDir(dir string) (unlock func(), err error) {
 	if err == nil {
 		now, err = os.Stat(dir)
 	}
-	if err == nil && !os.SameFile(locked, now) { // the directory was removed and recreated meanwhile
+	if err == nil && !os.SameFile(locked, now) {
 		f.Close()
 		return lockDir(dir)
 	}

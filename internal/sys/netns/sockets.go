@@ -23,7 +23,7 @@ func (n NS) IsListening(at netip.AddrPort, protocol uint8) (listening bool, err 
 	dump := netlink.SocketDiagTCP
 	state := uint8(tcpListen)
 	switch protocol {
-	case unix.IPPROTO_TCP:
+	case unix.IPPROTO_TCP: // the defaults above
 	case unix.IPPROTO_UDP:
 		dump = netlink.SocketDiagUDP
 		state = udpOpen

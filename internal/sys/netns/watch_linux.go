@@ -15,7 +15,7 @@ import (
 func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 	address := &unix.SockaddrNetlink{Family: unix.AF_NETLINK}
 	for _, g := range groups {
-		address.Groups |= 1 << (g - 1)
+		address.Groups |= 1 << (g - 1) // group n is bit n-1
 	}
 
 	fd, err := openInNamespace(n, func() (int, error) {
