@@ -104,7 +104,7 @@ func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration
 
 	var dialer net.Dialer
 	if network == "udp" {
-		dialer.LocalAddr = &net.UDPAddr{Port: nextPort()}
+		dialer.LocalAddr = &net.UDPAddr{Port: nextPort()} // a fresh port starts a new conntrack flow
 	}
 
 	var c net.Conn

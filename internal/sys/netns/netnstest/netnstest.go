@@ -131,6 +131,7 @@ func Run(t testing.TB, ns netns.NS, argv ...string) string {
 func WaitForIPv6Addrs(t testing.TB, ns netns.NS) {
 	t.Helper()
 	for deadline := time.Now().Add(LongTimeout); ; time.Sleep(5 * time.Millisecond) {
+		// An address is usable once it is in the local routing table. waiting lists the addresses that are not there yet.
 		local := strings.Fields(Run(t, ns, "ip", "-6", "route", "show", "table", "local"))
 		waiting := slices.DeleteFunc(strings.Fields(Run(t, ns, "ip", "-6", "-br", "address", "show", "up")),
 			func(f string) bool {
@@ -193,6 +194,7 @@ func Dump(t testing.TB, ns netns.NS) string {
 // Diff lists the lines that are in only one of two dumps: with - if they are missing in after, and with + if they are
 // new.
 func Diff(before, after string) string {
+	// count is how often each line occurs in after, minus how often it occurs in before.
 	count := map[string]int{}
 	for _, l := range strings.Split(after, "\n") {
 		count[l]++
@@ -221,7 +223,7 @@ func removeOrphanedNamespaces() {
 	for _, path := range paths {
 		owner, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(path), namePrefix), "-")
 		pid, err := strconv.Atoi(owner)
-		if err == nil && unix.Kill(pid, 0) == syscall.ESRCH {
+		if err == nil && unix.Kill(pid, 0) == syscall.ESRCH { // signal 0 only tests whether the process exists
 			netns.Delete(path) // another test may have deleted it already
 		}
 	}
