@@ -57,7 +57,7 @@ func (a *attrs) appendRaw(typ uint16, v []byte) {
 	b := binary.NativeEndian.AppendUint16(*a, uint16(4+len(v)))
 	b = binary.NativeEndian.AppendUint16(b, typ)
 	b = append(b, v...)
-	*a = append(b, make([]byte, -len(v)&3)...)
+	*a = append(b, make([]byte, -len(v)&3)...) // pad to a multiple of 4 bytes
 }
 
 // beginNested starts a nested attribute, and returns the offset to pass to endNested.
@@ -122,6 +122,7 @@ func DecodeString(b []byte) string {
 	return string(before)
 }
 
+// decodeComment finds the comment in user data, which is a list of type, length and value. A comment has type 0.
 func decodeComment(b []byte) string {
 	for len(b) >= 2 && 2+int(b[1]) <= len(b) {
 		if b[0] == 0 {

@@ -142,6 +142,7 @@ func (b *Batch) AddRuleAfter(r, previous Rule) {
 	b.addRule(r, unix.NLM_F_APPEND, u64(unix.NFTA_RULE_POSITION, previous.Handle))
 }
 
+// addRule adds a rule. position is NLM_F_APPEND or 0, and more holds further attributes.
 func (b *Batch) addRule(r Rule, position uint16, more ...attrs) {
 	if len(r.Comment) > 128 {
 		b.failf("rule comment of %d bytes, 128 are allowed", len(r.Comment))
@@ -152,7 +153,7 @@ func (b *Batch) addRule(r Rule, position uint16, more ...attrs) {
 		exprs.add(nested(unix.NFTA_LIST_ELEM, stringAttr(unix.NFTA_EXPR_NAME, e.Name), nested(unix.NFTA_EXPR_DATA, e.Data)))
 	}
 
-	if r.Protocol != 0 {
+	if r.Protocol != 0 { // the iptables matches for TCP and UDP need to know the rule's protocol
 		more = append(more, nested(unix.NFTA_RULE_COMPAT, u32(unix.NFTA_RULE_COMPAT_PROTO, uint32(r.Protocol)),
 			u32(unix.NFTA_RULE_COMPAT_FLAGS, 0)))
 	}
@@ -171,6 +172,7 @@ func (b *Batch) DeleteRule(r Rule) {
 
 // AddSet creates a set. An existing set must have the same key, data and flags.
 func (b *Batch) AddSet(s Set) {
+	// Encode the optional attributes first. Those that stay nil add nothing to the message.
 	var data, desc, timeout attrs
 	if s.Flags&Map != 0 {
 		data.add(u32(unix.NFTA_SET_DATA_TYPE, s.DataType), u32(unix.NFTA_SET_DATA_LEN, s.DataLen))
@@ -179,6 +181,7 @@ func (b *Batch) AddSet(s Set) {
 		desc.add(u32(unix.NFTA_SET_DESC_SIZE, s.Size))
 	}
 
+	// A set with a range for each key field must tell the kernel how long the fields are.
 	if s.Flags&Concatenated != 0 {
 		var fields attrs
 		for _, n := range s.FieldLens {
@@ -210,6 +213,7 @@ func byteOrders(s Set) []byte {
 		}
 		return 2 // big endian
 	}
+	// Each entry of the user data is a type (0 for the key, 1 for the data), the length 4, and the byte order.
 	u := binary.NativeEndian.AppendUint32([]byte{0, 4}, order(s.KeyType))
 	return binary.NativeEndian.AppendUint32(append(u, 1, 4), order(s.DataType))
 }
@@ -241,6 +245,7 @@ func (b *Batch) DeleteElementsSeq(f Family, table, set string, es iter.Seq[Eleme
 	b.addElementMessages(unix.NFT_MSG_DELSETELEM, 0, f, table, set, es)
 }
 
+// addElementMessages adds or deletes elements. It splits them over as many messages as maxElementListSize requires.
 func (b *Batch) addElementMessages(op, flags uint16, f Family, table, set string, es iter.Seq[Element]) {
 	list := 0 // where the list in the current message starts; 0: a new message is needed
 	for e := range es {
@@ -256,6 +261,7 @@ func (b *Batch) addElementMessages(op, flags uint16, f Family, table, set string
 			list = b.buf.beginNested(unix.NFTA_SET_ELEM_LIST_ELEMENTS)
 		}
 
+		// Update the lengths of the list and the message after every element, because any element may be the last.
 		b.buf.appendElement(&e, op == unix.NFT_MSG_NEWSETELEM)
 		b.buf.endNested(list)
 		b.finishMessage()
@@ -309,7 +315,7 @@ func (a *attrs) appendElementData(e *Element) {
 // wireBytes returns the bytes to send. They include a request to acknowledge the last message, and the end of the
 // batch. The batch itself stays open, so it can be sent again, or grow.
 func (b *Batch) wireBytes() []byte {
-	flags := binary.NativeEndian.Uint16(b.buf[b.lastOffset+6:])
+	flags := binary.NativeEndian.Uint16(b.buf[b.lastOffset+6:]) // nlmsg_flags of the last message
 	binary.NativeEndian.PutUint16(b.buf[b.lastOffset+6:], flags|unix.NLM_F_ACK)
 	size := len(b.buf)
 	b.buf.add(encodeMessage(unix.NFNL_MSG_BATCH_END, 0, uint32(b.count), 0, nil))

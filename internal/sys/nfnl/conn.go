@@ -46,8 +46,8 @@ func (c *Conn) open() error {
 	err = cmp.Or(
 		setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBufferSize),
 		setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize),
-		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, 1),
-		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1),
+		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, 1), // errors come with an explanation
+		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1), // errors do not repeat the whole request
 	)
 	if err != nil {
 		unix.Close(fd)
@@ -63,7 +63,8 @@ func (c *Conn) open() error {
 	return nil
 }
 
-// setBuffer sets the size of a socket's buffer. In a user namespace, it cannot be forced beyond the machine's limit.
+// setBuffer sets the size of a socket's buffer. It first tries the socket option "forced", which may exceed the
+// machine's limit. A user namespace forbids that, so it falls back to the option "limited".
 func setBuffer(fd, forced, limited, size int) error {
 	err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, forced, size)
 	if errors.Is(err, unix.EPERM) {
@@ -89,8 +90,8 @@ func (c *Conn) Close() error {
 // larger buffer saves nothing.
 const dumpBufferSize = 64 << 10
 
-// request sends a request and calls each for every part of the response. Unless the request is a dump, the response has
-// only one part. If a set or table does not exist, the error is ENOENT.
+// request sends a request, and passes every part of the response to the callback each. Unless the request is a dump,
+// the response has only one part. If a set or table does not exist, the error is ENOENT.
 func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -103,7 +104,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 
 	var interrupted error
 	for {
-		n, _, err := unix.Recvfrom(c.fd, c.buf, unix.MSG_TRUNC)
+		n, _, err := unix.Recvfrom(c.fd, c.buf, unix.MSG_TRUNC) // n is the full size, even if c.buf is too small
 		switch {
 		case errors.Is(err, unix.EINTR):
 			continue
@@ -114,10 +115,10 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 		}
 
 		for m := range decodeMessages(c.buf[:n]) {
-			if m.seq != c.seq {
+			if m.seq != c.seq { // left over from an earlier request
 				continue
 			}
-			if m.Flags&unix.NLM_F_DUMP_INTR != 0 {
+			if m.Flags&unix.NLM_F_DUMP_INTR != 0 { // read the dump to its end anyway
 				interrupted = ErrDumpInterrupted
 			}
 
@@ -165,7 +166,7 @@ func (c *Conn) Commit(b *Batch) error {
 func (c *Conn) commit(b *Batch) error {
 	out := b.wireBytes()
 	switch err := unix.Sendto(c.fd, out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); {
-	case errors.Is(err, unix.EMSGSIZE): // a refusal, so that the caller tries smaller batches
+	case errors.Is(err, unix.EMSGSIZE): // too large; report a refusal, so that the caller tries smaller batches
 		return &Error{
 			Errno:   unix.EMSGSIZE,
 			Index:   -1,
@@ -176,8 +177,9 @@ func (c *Conn) commit(b *Batch) error {
 		return fmt.Errorf("nf_tables: send batch of %d bytes: %w", len(out), err)
 	}
 
+	// Read until no response is left. The outcome is unknown until a message is refused or the last one is acknowledged.
 	var refusal *Error
-	outcome := fmt.Errorf("nf_tables: %w", ErrUnknownOutcome) // until the last message is acknowledged, or one is refused
+	outcome := fmt.Errorf("nf_tables: %w", ErrUnknownOutcome)
 	for {
 		n, _, err := unix.Recvfrom(c.fd, c.buf, unix.MSG_DONTWAIT)
 		switch {
@@ -196,7 +198,7 @@ func (c *Conn) commit(b *Batch) error {
 				outcome = refusal
 			case m.errno != 0:
 				refusal.OtherFailures++
-			case refusal == nil && m.last && int(m.seq) == b.count:
+			case refusal == nil && m.last && int(m.seq) == b.count: // the acknowledgement of the batch's last message
 				outcome = nil
 			}
 		}

@@ -81,6 +81,8 @@ func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flo
 		yield)
 }
 
+// dumpFlows lists the flows of a protocol in the default zone. filter has the ctFilter bits for the attributes in
+// ports.
 func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
 	req := slices.Concat(
 		nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
@@ -123,6 +125,7 @@ func tupleAttr(typ uint16, f Family, protocol uint8, from, to netip.AddrPort, po
 // DeleteFlow deletes a flow from connection tracking, so that its next packet counts as a new connection. It is not an
 // error if the flow has already ended.
 func (c *Conn) DeleteFlow(flow Flow) error {
+	// A ping has no ports. Its tuple has three consecutive attributes instead: the ICMP id, the type and the code.
 	ports := portAttrs(flow.Src, flow.Dst)
 	ping := func(id uint16, echoRequest uint8) attrs {
 		return slices.Concat(portAttr(id, flow.Src), u8(id+1, echoRequest), u8(id+2, 0))
@@ -153,7 +156,7 @@ func decodeFlow(f Family, b []byte) Flow {
 		case ctaTimeout:
 			flow.TTL = time.Duration(DecodeU32(v)) * time.Second
 		case ctaStatus:
-			if flow.State == "" {
+			if flow.State == "" { // a TCP or SCTP state from ctaProtoInfo takes precedence
 				flow.State = Unreplied
 				if DecodeU32(v)&statusReplied != 0 {
 					flow.State = Replied
@@ -163,6 +166,7 @@ func decodeFlow(f Family, b []byte) Flow {
 			if s := decodeState(v); s != "" {
 				flow.State = s
 			}
+			// Either direction may have unacknowledged data.
 			for t, flags := range Attrs(Attr(v, ctaProtoInfoTCP)) {
 				if (t == ctaTCPFlagsOrig || t == ctaTCPFlagsReply) && len(flags) > 0 && flags[0]&tcpUnacknowledged != 0 {
 					flow.Unacknowledged = true
@@ -211,6 +215,7 @@ func decodeState(b []byte) string {
 	return ""
 }
 
+// decodeTuple decodes one direction of a flow. For a ping, the ICMP id takes the place of the source port.
 func decodeTuple(b []byte) (src, dst netip.AddrPort, protocol uint8) {
 	var from, to netip.Addr
 	for t, v := range Attrs(Attr(b, ctaTupleIP)) {

@@ -82,6 +82,7 @@ func DecodeSet(f Family, b []byte) Set {
 		case unix.NFTA_SET_DATA_LEN:
 			s.DataLen = DecodeU32(v)
 		case unix.NFTA_SET_DESC:
+			// The description holds the maximum size and, for a concatenated key, the length of each field.
 			s.Size = DecodeU32(Attr(v, unix.NFTA_SET_DESC_SIZE))
 			i := 0
 			for _, f := range Attrs(Attr(v, setDescConcat)) {

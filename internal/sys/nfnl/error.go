@@ -52,7 +52,7 @@ func IsUnsupported(err error) bool {
 
 // newError decodes an error response (NETLINK_EXT_ACK). It contains the header of the failed message, and attributes.
 func newError(m Message, b *Batch) *Error {
-	e := &Error{Errno: m.errno, Index: int(m.seq) - 1, Message: "commit"}
+	e := &Error{Errno: m.errno, Index: int(m.seq) - 1, Message: "commit"} // messages count from 1; 0 is the batch itself
 	i := 0
 	for failed := range b.Messages() {
 		if i == e.Index {
@@ -80,7 +80,7 @@ var operationNames = map[uint16]string{
 
 func describeMessage(m Message) string {
 	s := fmt.Sprintf("%s %s", operationNames[m.Op], m.Family)
-	for i := range 2 {
+	for i := range 2 { // the names of the table and of the object in it
 		if name := Attr(m.Body, nameAttr(m.Op, i)); name != nil {
 			s += " " + DecodeString(name)
 		}

@@ -82,8 +82,8 @@ func InterfaceName(name string) []byte {
 	return b
 }
 
-// MatchMaxLengthName ends the rule unless the name of an interface has a prefix, and the greatest length that a name
-// can have.
+// MatchMaxLengthName ends the rule unless an interface name starts with prefix and has the maximum of 15 characters. It
+// tests that the 15th byte, which is in R(3), is not zero.
 func MatchMaxLengthName(key MetaKey, prefix string) []Expr {
 	return []Expr{Meta(key, R(0)), Cmp(Equal, R(0), []byte(prefix)),
 		Bitwise(R(3), R(3), []byte{0, 0, 0xff, 0}, NativeU32(0)),
@@ -111,7 +111,8 @@ func Bitwise(src, dst Reg, mask, xor []byte) Expr {
 		u32(unix.NFTA_BITWISE_LEN, len(mask)), dataAttr(unix.NFTA_BITWISE_MASK, mask), dataAttr(unix.NFTA_BITWISE_XOR, xor))
 }
 
-// MatchBits ends the rule unless the word that load puts into R(0) has one of the bits, or with Equal none of them.
+// MatchBits tests bits of the word that load puts into R(0), by comparing the masked word with zero. With NotEqual, the
+// rule continues if any of the bits is set. With Equal, it continues if none is.
 func MatchBits(load Expr, bits uint32, op CmpOp) []Expr {
 	return []Expr{load, Bitwise(R(0), R(0), NativeU32(bits), NativeU32(0)), Cmp(op, R(0), NativeU32(0))}
 }
@@ -176,8 +177,8 @@ func Hash(r Reg, length, n uint32) Expr {
 		u32(unix.NFTA_HASH_MODULUS, n), u32(unix.NFTA_HASH_SEED, seed))
 }
 
-// HashedRandom replaces Random on kernels without numgen. It hashes a random word, only to scale it below n. Hashing
-// the source port would give a client with a fixed port always the same number.
+// HashedRandom replaces Random on kernels without numgen. It loads a random word, and hashes it only to bring it below
+// n. The source port would not do as input, because a client with a fixed port would always get the same number.
 func HashedRandom(n uint32, dst Reg) []Expr {
 	return []Expr{Meta(unix.NFT_META_PRANDOM, dst), newExpr("hash", u32(unix.NFTA_HASH_SREG, dst),
 		u32(unix.NFTA_HASH_DREG, dst), u32(unix.NFTA_HASH_LEN, 4), u32(unix.NFTA_HASH_MODULUS, n))}

@@ -68,7 +68,8 @@ func listObjects[T any](c *Conn, op uint16, f Family, req attrs, decode func(Fam
 	return out, err
 }
 
-// nameAttrs returns the attributes that select a table, and a chain or set in it unless object is empty.
+// nameAttrs returns the attributes that select a table (attribute 1) and, unless object is empty, a chain or set in it
+// (attribute 2).
 func nameAttrs(table, object string) attrs {
 	if object == "" {
 		return stringAttr(1, table)
@@ -143,9 +144,9 @@ func (c *Conn) Elements(f Family, table, set string, restart func(), yield func(
 	return wrapError(err, "list elements of %s %s", table, set)
 }
 
-// duplicateDetector detects incomplete dumps. If a set's hash table grows between two messages, the order of its
-// elements changes. The kernel then skips as many elements as it has already sent, so some are missing and as many
-// others appear twice, without any error. distinct holds the hashes of all received elements to find duplicates.
+// duplicateDetector holds the hashes of all elements in a dump, to detect that the dump is incomplete. If a set's hash
+// table grows between two messages, the order of its elements changes. The kernel resumes by position, so it omits some
+// elements and repeats as many others, without any error.
 type duplicateDetector []uint64
 
 var hashSeed = maphash.MakeSeed()

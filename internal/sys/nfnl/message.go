@@ -33,9 +33,10 @@ func decodeMessages(b []byte) iter.Seq[Message] {
 				return
 			}
 
+			// nlmsghdr has the length, type, flags and sequence number. nfgenmsg follows at byte 16, and starts with the family.
 			typ := binary.NativeEndian.Uint16(b[4:])
 			m := Message{
-				Op:     typ & 0xff,
+				Op:     typ & 0xff, // the high byte is the subsystem
 				Flags:  binary.NativeEndian.Uint16(b[6:]),
 				seq:    binary.NativeEndian.Uint32(b[8:]),
 				Family: Family(b[16]),

@@ -137,7 +137,7 @@ const (
 	Map      SetFlags = unix.NFT_SET_MAP      // elements have data
 	Timeout  SetFlags = unix.NFT_SET_TIMEOUT  // elements expire
 	Dynamic  SetFlags = unix.NFT_SET_EVAL     // rules may change the set
-	// NFT_SET_CONCAT: with Interval, each field of the key has its own range
+	// Concatenated is NFT_SET_CONCAT. Together with Interval, it gives each field of the key its own range.
 	Concatenated SetFlags = 0x80
 )
 

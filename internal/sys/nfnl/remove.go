@@ -8,7 +8,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// RemoveTables deletes the tables with a name. If there are none, the transaction is empty.
+// RemoveTables passes commit a batch that deletes the IPv4, IPv6 and Netdev tables with this name. If there are none,
+// the batch is empty.
 func RemoveTables(ns netns.NS, name string, commit func(*Batch) error) error {
 	conn, err := Open(ns)
 	if err != nil {

@@ -33,7 +33,7 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 	}
 	defer f.Close()
 
-	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
+	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) }) // interrupts the read
 	defer stop()
 
 	buf := make([]byte, dumpBufferSize)
@@ -42,7 +42,7 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, unix.ENOBUFS):
+		case errors.Is(err, unix.ENOBUFS): // the socket's buffer has overflowed
 			missed()
 			continue
 		case err != nil:
@@ -51,7 +51,7 @@ func WatchFlows(ctx context.Context, ns netns.NS, began, ended func(Flow), misse
 
 		for m := range decodeMessages(buf[:n]) {
 			switch {
-			case Attr(m.Body, ctaZone) != nil:
+			case Attr(m.Body, ctaZone) != nil: // ignore flows outside the default conntrack zone
 			case m.Op == ctNew:
 				began(decodeFlow(m.Family, m.Body))
 			case m.Op == ctDelete:
@@ -71,7 +71,7 @@ func openEventSocket() (*os.File, error) {
 	if err == nil {
 		err = unix.Bind(fd, &unix.SockaddrNetlink{
 			Family: unix.AF_NETLINK,
-			Groups: 1<<(groupConntrackNew-1) | 1<<(groupConntrackDestroy-1),
+			Groups: 1<<(groupConntrackNew-1) | 1<<(groupConntrackDestroy-1), // group n is bit n-1
 		})
 	}
 	if err != nil {
