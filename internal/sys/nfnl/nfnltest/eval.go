@@ -127,7 +127,7 @@ func (m *evaluator) evalExpr(e nfnl.Expr) bool {
 	switch e.Name {
 	case "payload":
 		m.storeRegister(attr(unix.NFTA_PAYLOAD_DREG),
-			m.loadPayload(nfnl.DecodeU32(attr(2)), nfnl.DecodeU32(attr(3)), nfnl.DecodeU32(attr(4))))
+			m.loadPayload(nfnl.DecodeU32(attr(2)), nfnl.DecodeU32(attr(3)), nfnl.DecodeU32(attr(4)))) // base, offset, length
 	case "meta":
 		m.evalMeta(attr)
 	case "fib":
@@ -166,6 +166,7 @@ func (m *evaluator) evalExpr(e nfnl.Expr) bool {
 	return m.result.Action == ""
 }
 
+// evalMeta sets the packet's mark from a register, or loads metadata into a register.
 func (m *evaluator) evalMeta(attr func(uint16) []byte) {
 	key := nfnl.MetaKey(nfnl.DecodeU32(attr(unix.NFTA_META_KEY)))
 	if src := attr(unix.NFTA_META_SREG); src != nil && key == nfnl.MetaMark {
@@ -192,10 +193,11 @@ func (m *evaluator) random(n uint32) uint32 {
 	return m.packet.Random(n) % n
 }
 
+// loadPayload returns bytes of the packet. It knows only the two addresses, the ICMP type and the destination port.
 func (m *evaluator) loadPayload(base, offset, length uint32) []byte {
 	src := m.packet.Src.Addr().AsSlice()
 	dst := m.packet.Dst.Addr().AsSlice()
-	at := uint32(12)
+	at := uint32(12) // offset of the source address in the IP header; the destination follows it
 	if m.family == nfnl.IPv6 {
 		at = 8
 	}
@@ -259,6 +261,7 @@ func (m *evaluator) applyVerdict(v nfnl.Verdict) {
 	}
 }
 
+// evalLookup looks up a key in a set, and reports whether the rule continues. A miss or a verdict ends the rule.
 func (m *evaluator) evalLookup(attr func(uint16) []byte) bool {
 	m.result.Lookups++
 	s := m.table.sets[nfnl.DecodeString(attr(unix.NFTA_LOOKUP_SET))]
@@ -273,7 +276,7 @@ func (m *evaluator) evalLookup(attr func(uint16) []byte) bool {
 
 	dst := attr(unix.NFTA_LOOKUP_DREG)
 	switch {
-	case dst == nil:
+	case dst == nil: // a plain set has no data to load
 	case e.Verdict != nil:
 		m.applyVerdict(*e.Verdict)
 		return false
@@ -298,6 +301,7 @@ func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 		return e, ok
 	}
 
+	// Find the highest bound at or below the key. If one interval ends where the next starts, the start wins.
 	for _, e := range s.elements {
 		if e.CatchAll || bytes.Compare(e.Key, key) > 0 {
 			continue
@@ -347,10 +351,10 @@ func (m *evaluator) evalDynset(attr func(uint16) []byte) bool {
 	key := elementKey(e)
 	_, exists := s.elements[key]
 	switch {
-	case !m.packet.UpdateSets:
+	case !m.packet.UpdateSets: // a dry run
 	case nfnl.DynsetOp(nfnl.DecodeU32(attr(unix.NFTA_DYNSET_OP))) == nfnl.DynsetDelete:
 		delete(s.elements, key)
-	case exists:
+	case exists: // an update would only refresh the timeout, and elements never expire here
 	case s.Size > 0 && len(s.elements) >= int(s.Size):
 		return false
 	default:
@@ -359,6 +363,7 @@ func (m *evaluator) evalDynset(attr func(uint16) []byte) bool {
 	return true
 }
 
+// evalNAT records an SNAT or DNAT as the result. A DNAT without a port register keeps the packet's port.
 func (m *evaluator) evalNAT(attr func(uint16) []byte) {
 	length := 4
 	if m.family == nfnl.IPv6 {

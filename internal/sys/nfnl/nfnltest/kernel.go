@@ -94,6 +94,7 @@ func (k *Kernel) Commit(b *nfnl.Batch) error {
 	return err
 }
 
+// applyBatch applies all messages of a batch, or none: after an error it restores a copy of the old tables.
 func (k *Kernel) applyBatch(b *nfnl.Batch, fault Fault) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// applyMessage applies one message. If the current state does not allow it, message returns the kernel's error number.
+// applyMessage applies one message. If the current state does not allow it, the result is the kernel's error number.
 func (k *Kernel) applyMessage(m nfnl.Message) unix.Errno {
 	name := nfnl.DecodeString(nfnl.Attr(m.Body, 1)) // attribute 1 is the table's name in every kind of message
 	switch m.Op {
@@ -138,7 +138,7 @@ func (t *table) checkRule(r nfnl.Rule) unix.Errno {
 		if e.Name != "lookup" && e.Name != "dynset" {
 			continue
 		}
-		s := t.sets[nfnl.DecodeString(nfnl.Attr(e.Data, 1))]
+		s := t.sets[nfnl.DecodeString(nfnl.Attr(e.Data, 1))] // attribute 1 is the set's name in both expressions
 		if s == nil {
 			return unix.ENOENT
 		}
@@ -177,8 +177,9 @@ func (k *Kernel) addSet(t *table, s nfnl.Set) unix.Errno {
 	return 0
 }
 
+// applyElements adds or deletes the elements of a message. A message without a list of elements flushes the set.
 func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
-	if nfnl.Attr(m.Body, unix.NFTA_SET_ELEM_LIST_ELEMENTS) == nil { // flush
+	if nfnl.Attr(m.Body, unix.NFTA_SET_ELEM_LIST_ELEMENTS) == nil {
 		k.changed = k.changed || len(s.elements) > 0
 		if _, has := s.catchAll(); has {
 			k.flushed[s] = true
@@ -199,7 +200,8 @@ func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
 			if errno := removeTracked(k, s.elements, key); errno != 0 {
 				return errno
 			}
-		case e.CatchAll && k.flushed[s]: // Linux before 6.5 takes the flushed element for this one, and then deletes it
+		case e.CatchAll && k.flushed[s]:
+			// Lose the element, as Linux before 6.5 does if the same batch has flushed the old catch-all element.
 		case exists && !sameData(old, e), !exists && s.overlaps(e):
 			return unix.EEXIST
 		case verdictChain(e.Verdict) != "" && t.chains[e.Verdict.Chain] == nil:
@@ -222,6 +224,7 @@ func (s *set) overlaps(e nfnl.Element) bool {
 		return false
 	}
 
+	// Two elements overlap if their ranges intersect in every field.
 	for _, other := range s.elements {
 		at := uint32(0)
 		common := true
@@ -261,6 +264,7 @@ func (s *set) intervalsDisjoint(added map[string]bool) bool {
 		return 1
 	})
 
+	// Starts and ends must alternate. A newly added end must not close an interval that started in an earlier message.
 	for i, b := range bounds {
 		if b.IntervalEnd != (i%2 == 1) {
 			return false
@@ -283,7 +287,7 @@ func sameData(a, b nfnl.Element) bool {
 	return bytes.Equal(a.Data, b.Data)
 }
 
-// mustFit panics if an element does not fit its set.
+// mustFit panics if an element does not fit its set. It checks the data only if add is true, since a deletion has none.
 func (s *set) mustFit(e nfnl.Element, add bool) {
 	bad := func(why string) { panic(fmt.Sprintf("nfnltest: element %x of set %s: %s", e.Key, s.Name, why)) }
 	if !e.CatchAll && len(e.Key) != int(s.KeyLen) {
