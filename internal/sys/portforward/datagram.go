@@ -90,8 +90,8 @@ func (r *udpRelay) run() {
 	}
 }
 
-// forwardToBackend forwards one datagram. If nftables refuses it, it is lost, as any datagram may be. If the client's
-// session has just ended, send opens a new one.
+// forwardToBackend forwards one datagram over the client's session. If that session has just been closed, it retries
+// with a new one. Other write errors, such as a refusal by nftables, only lose the datagram.
 func (r *udpRelay) forwardToBackend(client netip.AddrPort, datagram []byte) error {
 	for {
 		c, err := r.sessionFor(client)
@@ -106,7 +106,8 @@ func (r *udpRelay) forwardToBackend(client netip.AddrPort, datagram []byte) erro
 	}
 }
 
-// sessionFor returns the session of a client, and creates it if necessary. It returns nil after ErrNoTarget.
+// sessionFor returns the session of a client, and creates it if necessary. It returns nil and no error if dial returns
+// ErrNoTarget.
 func (r *udpRelay) sessionFor(client netip.AddrPort) (*session, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,9 +141,11 @@ func (r *udpRelay) forwardReplies(client netip.AddrPort, c *session) {
 	to := net.UDPAddrFromAddrPort(client)
 	buf := make([]byte, MaxDatagramSize)
 	for {
-		until := time.Unix(0, c.lastUsed.Load()).Add(r.forwarder.cfg.IdleTimeout)
-		_ = c.SetReadDeadline(until)
-		if r.isClosed() { // checked only now, because SetReadDeadline may have overwritten the deadline of closeAllSessions
+		idleSince := time.Unix(0, c.lastUsed.Load())
+		_ = c.SetReadDeadline(idleSince.Add(r.forwarder.cfg.IdleTimeout))
+
+		// closeAllSessions interrupts reads with a deadline, which the line above may have overwritten.
+		if r.isClosed() {
 			return
 		}
 
@@ -151,7 +154,7 @@ func (r *udpRelay) forwardReplies(client netip.AddrPort, c *session) {
 		case err == nil:
 			c.touch()
 			_, _ = r.conn.WriteTo(buf[:n], to)
-		case errors.Is(err, os.ErrDeadlineExceeded) && c.lastUsed.Load() > until.Add(-r.forwarder.cfg.IdleTimeout).UnixNano():
+		case errors.Is(err, os.ErrDeadlineExceeded) && c.lastUsed.Load() > idleSince.UnixNano():
 			// The client has sent something meanwhile, so the session is not idle.
 		default: // idle, closed, or refused by the endpoint: the next datagram starts a new session
 			return

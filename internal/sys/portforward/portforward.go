@@ -93,7 +93,7 @@ func (f *Forwarder) ServeTCP(l net.Listener, dial DialFunc) {
 func (f *Forwarder) forwardConn(client Stream, dial DialFunc) {
 	server, err := dial(f.ctx)
 	if err != nil {
-		_ = client.SetLinger(0)
+		_ = client.SetLinger(0) // makes Close send a reset
 		client.Close()
 		return
 	}
@@ -116,21 +116,26 @@ func Pipe(ctx context.Context, a, b Stream, halfCloseTimeout time.Duration) {
 	both.Wait()
 }
 
-// copyTo copies one direction. An error closes both connections, so that neither side waits for the other.
+// copyTo copies one direction of a connection, while another copyTo copies the opposite one. The direction that ends
+// first sets a read deadline for the other, which then ends once it has been idle for halfCloseTimeout. An error closes
+// both connections, so that neither side waits for the other.
 func copyTo(to, from Stream, halfCloseTimeout time.Duration) {
 	n, err := io.Copy(to, from)
-	for n > 0 && errors.Is(err, os.ErrDeadlineExceeded) { // the other direction has ended, but this one is in use
+
+	// A timeout means that the opposite direction has ended. Extend the deadline as long as data still flows here.
+	for n > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
 		_ = from.SetReadDeadline(time.Now().Add(halfCloseTimeout))
 		n, err = io.Copy(to, from)
 	}
 
 	if err != nil {
-		_ = to.SetLinger(0)
+		_ = to.SetLinger(0) // makes Close send a reset, so that the peer notices the failure
 		to.Close()
 		from.Close()
 		return
 	}
 
+	// Pass the EOF on, and start the timeout of the opposite direction, which reads from "to".
 	_ = to.CloseWrite()
 	if halfCloseTimeout > 0 {
 		_ = to.SetReadDeadline(time.Now().Add(halfCloseTimeout))
