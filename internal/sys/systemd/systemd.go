@@ -52,10 +52,11 @@ func StartScope(ctx context.Context, name, description string, pids []int) error
 		newProperty("TasksMax", uint64(math.MaxUint64)),
 	}
 	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		// Ask systemd to keep the scope running after an OOM kill. Older versions refuse OOMPolicy for a scope, but never
+		// stop it for that reason, so retry without.
 		if startTransientUnit(ctx, conn, name, append(properties, newProperty("OOMPolicy", "continue"))) == nil {
 			return nil
 		}
-		// older versions refuse OOMPolicy for a scope, and always continue
 		return startTransientUnit(ctx, conn, name, properties)
 	})
 }
@@ -73,6 +74,7 @@ type ShutdownUnit struct {
 // Start creates the service. No unit of its name may exist.
 func (u ShutdownUnit) Start(ctx context.Context) error {
 	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		// At shutdown, units stop in reverse order. "After" therefore keeps these units running until the script has ended.
 		after := []string{"network.target", "network-online.target", "nss-lookup.target", "remote-fs.target", "dbus.service"}
 		for _, pid := range u.PIDs {
 			// An error means that the process has ended.
@@ -81,6 +83,7 @@ func (u ShutdownUnit) Start(ctx context.Context) error {
 			}
 		}
 
+		// The D-Bus library has no constructor for ExecStop, which has the same format as ExecStart.
 		script := dbus.PropExecStart([]string{"/bin/sh", "-c", u.Script}, false)
 		script.Name = "ExecStop"
 		return startTransientUnit(ctx, conn, u.Name, []dbus.Property{
@@ -155,7 +158,7 @@ func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches fu
 	pid, _ := unit["MainPID"].(uint32)
 	s := serviceState{mainPID: int(pid)}
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
-		s.argv, _ = commands[0][1].([]string)
+		s.argv, _ = commands[0][1].([]string) // field 1 of the first command
 	}
 
 	if state := unit["ActiveState"]; (state != "active" && state != "activating") || !matches(s) {
