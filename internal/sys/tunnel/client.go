@@ -68,6 +68,8 @@ func (c Client) Dial(ctx context.Context, t Target) (net.Conn, error) {
 	return stream{conn, res.Body}, nil
 }
 
+// post sends a request to the Service's connect subresource. Any status other than want becomes an error with the API's
+// message.
 func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header, want int) (*http.Response, error) {
 	target := c.API.JoinPath("api/v1/namespaces", url.PathEscape(t.Namespace), "services", url.PathEscape(t.Service),
 		"connect")
@@ -85,6 +87,7 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 	}
 	defer res.Body.Close()
 
+	// Use the message of the Kubernetes Status in the body. If there is none, the default text stays.
 	status := struct {
 		Message string `json:"message"`
 	}{"the API answers " + res.Status}

@@ -77,7 +77,7 @@ func (d datagramConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// writeTimeout closes a connection whose peer does not read, because it blocks the other clients of the UDP port.
+// writeTimeout limits a write to a peer that does not read. Such a write would block all other clients of the UDP port.
 const writeTimeout = 5 * time.Second
 
 func (d datagramConn) Write(p []byte) (int, error) {

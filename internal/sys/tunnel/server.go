@@ -54,7 +54,7 @@ type Server struct {
 func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Request, namespace, service string) error {
 	q := r.URL.Query()
 	t := Target{Namespace: namespace, Service: service, Protocol: q.Get("protocol"), Node: q.Get("node")}
-	if !q.Has("port") {
+	if !q.Has("port") { // the client only asks for the list of ports
 		ports, err := s.Services.Ports(t)
 		if err == nil {
 			w.Header().Set("Content-Type", "application/json")
@@ -85,8 +85,10 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		return ErrBadRequest
 	}
 
-	// If the client has gone, the copying notices it.
+	// A write error needs no check here, because the copying below then fails too.
 	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgradeProtocol)
+
+	// The connection outlives ctx by shutdownGracePeriod.
 	open, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(shutdownGracePeriod, end) })()
