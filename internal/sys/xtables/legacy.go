@@ -50,7 +50,8 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 		}
 		defer unix.Close(s.fd)
 
-		// Without the lock, a concurrent change can make this read fail. It is then repeated below.
+		// Look first without the lock, and stop if nothing needs to change. A concurrent change can make this read fail; the
+		// read below then repeats it.
 		t := &Table{Name: name, IPv6: ipv6}
 		if s.readTable(t) == nil && !edit(t) {
 			return nil
@@ -63,13 +64,14 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 			}
 		}
 
+		// Read and edit again, because the table may have changed before the lock was taken.
 		t = &Table{Name: name, IPv6: ipv6}
 		if err := s.readTable(t); err != nil || !edit(t) {
 			return err
 		}
 		return s.replaceTable(t)
 	})
-	if errors.Is(err, unix.EAGAIN) {
+	if errors.Is(err, unix.EAGAIN) { // the lock is taken, or the kernel has noticed a concurrent change
 		return ErrBusy
 	}
 	if err != nil {
@@ -124,12 +126,14 @@ func (t *Table) newRequest() []byte {
 	return b
 }
 
-// newListRequest returns a request that has a count and then size bytes for a list. list is that part of the request.
+// newListRequest returns a request that consists of the table's name, number, four bytes of padding, and size bytes for
+// a list. list is that last part of request.
 func (t *Table) newListRequest(number uint32, size int) (request, list []byte) {
 	request = append(byteOrder.AppendUint32(t.newRequest(), number), make([]byte, 4+size)...)
 	return request, request[len(request)-size:]
 }
 
+// readTable fills t from the kernel. It first asks for the table's size, and then for its entries.
 func (s socket) readTable(t *Table) error {
 	var info struct { // ipt_getinfo
 		Name          [32]byte
@@ -154,6 +158,7 @@ func (s socket) readTable(t *Table) error {
 	return t.decode(hookOffsets{Valid: info.Valid, First: info.First}, entries)
 }
 
+// replaceTable writes t to the kernel in one step, and then restores the counters of the rules that were kept.
 func (s socket) replaceTable(t *Table) error {
 	h, entries, rules, err := t.encode()
 	if err != nil {
@@ -179,7 +184,7 @@ func (s socket) replaceTable(t *Table) error {
 	// The new table starts with zero counters. Add the old values to the rules that were kept.
 	request, counters := t.newListRequest(h.Entries, counterSize*len(rules))
 	for i, r := range rules {
-		if r.index > 0 {
+		if r.index > 0 { // the position in the old table, from 1; a new rule has 0
 			copy(counters[counterSize*i:], oldCounters[counterSize*(r.index-1):counterSize*r.index])
 		}
 	}

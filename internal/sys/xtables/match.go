@@ -25,8 +25,8 @@ type Match struct {
 	Info     []byte
 }
 
-// Expr returns the match as iptables-nft writes it. Every version of iptables can list this form, while a table with an
-// expression that iptables does not know cannot be used with it at all.
+// Expr returns the match as iptables-nft writes it. Every version of iptables can list this form. That matters, because
+// one unknown expression makes iptables refuse the whole table.
 func (m Match) Expr() nfnl.Expr { return nfnl.XTablesMatch(m.Name, m.Revision, m.Info) }
 
 // The conntrack state bits for MatchState.

@@ -93,7 +93,7 @@ func (t *Table) JumpRule(chain string) Rule {
 	return r
 }
 
-// RuleHasMatch reports whether a rule has a match.
+// RuleHasMatch reports whether r contains the match m. The matches lie between the entry's fixed part and its target.
 func (t *Table) RuleHasMatch(r Rule, m Match) bool {
 	l := t.entryLayout()
 	return bytes.Contains(r.entry[l.size:byteOrder.Uint16(r.entry[l.target:])], m.appendTo(nil))
@@ -103,7 +103,7 @@ func encodeVerdict(v int32) []byte { return byteOrder.AppendUint32(nil, uint32(v
 
 // appendTo encodes a match, or a target, which has the same form.
 func (m Match) appendTo(b []byte) []byte {
-	x := make([]byte, extensionHeaderSize+(len(m.Info)+7)&^7)
+	x := make([]byte, extensionHeaderSize+(len(m.Info)+7)&^7) // Info is padded to a multiple of 8 bytes
 	byteOrder.PutUint16(x, uint16(len(x)))
 	copy(x[2:], m.Name)
 	x[extensionHeaderSize-1] = m.Revision
@@ -111,6 +111,8 @@ func (m Match) appendTo(b []byte) []byte {
 	return append(b, x...)
 }
 
+// newRule encodes an ipt_entry: the fixed part, an optional match, and a target with its info. An empty target name
+// means the standard target, whose info is a verdict.
 func (t *Table) newRule(protocol uint8, m *Match, target string, info []byte) Rule {
 	l := t.entryLayout()
 	e := make([]byte, l.size)
@@ -121,9 +123,9 @@ func (t *Table) newRule(protocol uint8, m *Match, target string, info []byte) Ru
 	if m != nil {
 		e = m.appendTo(e)
 	}
-	byteOrder.PutUint16(e[l.target:], uint16(len(e)))
+	byteOrder.PutUint16(e[l.target:], uint16(len(e))) // target_offset
 	e = Match{Name: target, Info: info}.appendTo(e)
-	byteOrder.PutUint16(e[l.target+2:], uint16(len(e)))
+	byteOrder.PutUint16(e[l.target+2:], uint16(len(e))) // next_offset
 	return Rule{entry: e}
 }
 
@@ -160,15 +162,16 @@ type hookOffsets struct {
 	First, Last [len(builtinChains)]uint32
 }
 
-// decode fills the table from its entries. The kernel has checked their sizes.
+// decode fills the table from the kernel's flat list of entries. The kernel has checked their sizes.
 func (t *Table) decode(h hookOffsets, entries []byte) error {
 	starts := map[int]*Chain{} // user-defined chains, by the offset of their first rule
 	leadsTo := map[int]int{}   // jump offsets, by the index of the rule
 	var c *Chain
 	for offset := 0; offset < len(entries); {
 		t.entryCount++
-		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().target+2:]))
+		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().target+2:])) // adds the entry's next_offset
 		r := Rule{entry: entries[offset:next], index: t.entryCount}
+		// A built-in chain has no header entry. It starts at the offset of its hook.
 		for i, name := range builtinChains {
 			if h.Valid&(1<<i) != 0 && int(h.First[i]) == offset {
 				c = &Chain{Name: name, hook: i + 1}
@@ -181,6 +184,7 @@ func (t *Table) decode(h hookOffsets, entries []byte) error {
 			leadsTo[r.index] = int(v)
 		}
 
+		// An ERROR entry is the header of a user-defined chain, except for the last one, which ends the table.
 		switch name, info := t.ruleTarget(r); {
 		case name == errorTarget && next < len(entries):
 			c = &Chain{Name: cString(info)}
@@ -192,6 +196,7 @@ func (t *Table) decode(h hookOffsets, entries []byte) error {
 		offset = next
 	}
 
+	// Split off the last rule of each chain, which is its policy or return. Turn jump offsets into chain names.
 	for _, c := range t.Chains {
 		last := len(c.Rules) - 1
 		if last < 0 {
@@ -224,6 +229,7 @@ func (t *Table) encode() (h hookOffsets, entries []byte, rules []Rule, err error
 		}
 	}
 
+	// Put all entries in order. h.Size is the offset of the next one. Only user-defined chains (hook 0) have a header.
 	for _, c := range t.Chains {
 		if c.hook == 0 {
 			add(t.chainHeader(c.Name))
@@ -238,20 +244,22 @@ func (t *Table) encode() (h hookOffsets, entries []byte, rules []Rule, err error
 		add(c.lastRule)
 	}
 
-	add(t.chainHeader(errorTarget))
+	add(t.chainHeader(errorTarget)) // marks the end of the table
 
 	// Now that the offsets of all chains are known, write the entries and resolve their jumps.
 	for _, r := range rules {
 		entries = append(entries, r.entry...)
 		if v, standard := t.ruleVerdict(r); !standard || v < 0 {
-			continue
+			continue // not a jump
 		}
+
 		to, exists := starts[r.JumpTarget]
 		if r.JumpTarget == "" {
-			to = uint32(len(entries))
+			to = uint32(len(entries)) // a rule that only counts packets jumps to the next entry
 		} else if !exists {
 			return h, nil, nil, fmt.Errorf("a rule leads to the missing chain %s", r.JumpTarget)
 		}
+		// Patch the offset into the copy of the entry that was just appended.
 		_, info := t.ruleTarget(Rule{entry: entries[len(entries)-len(r.entry):]})
 		byteOrder.PutUint32(info, to)
 	}
