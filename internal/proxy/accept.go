@@ -74,6 +74,7 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 		a.udpPorts[addr] = &http3Port{addr: addr}
 	}
 
+	// a.listeners holds the plain-text listeners first, and then the TLS listeners.
 	for i, listener := range a.listeners {
 		useTLS := i >= len(plainListeners)
 		a.setupWG.Go(func() { a.acceptLoop(listener, useTLS) })
@@ -94,7 +95,9 @@ func (a *acceptor) acceptLoop(listener net.Listener, useTLS bool) {
 			return
 		}
 
-		a.setupWG.Add(1)
+		a.setupWG.Add(1) // serveConn ends this with finishSetup
+
+		// The slot is the connection's entry in the connection limit. Its methods may be called on nil.
 		var slot *connlimit.Slot
 		if tcp, ok := socket.(*connlimit.TCPConn); ok {
 			slot = &tcp.Slot
@@ -110,6 +113,7 @@ func (a *acceptor) acceptLoop(listener net.Listener, useTLS bool) {
 
 // serveConn sets up a new connection, and then hands it to an HTTP server or passes it through to a backend.
 func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool) {
+	// If a shutdown cancels the setup, closing the socket interrupts the reads in setUpConn.
 	closeSocket := func() { socket.Close() }
 	stopSetupWatch := context.AfterFunc(a.setupCtx, closeSocket)
 	conn, err := a.setUpConn(socket, useTLS)
@@ -124,12 +128,14 @@ func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool)
 	meta := conn.meta
 	meta.LimitSlot = slot
 	meta.Multiplexed = conn.isHTTP2
+	// With the net/http engine, the server takes over the connection, and closes it later.
 	if conn.passthrough == nil && conn.engines.netHTTP != nil {
 		conn.engines.netHTTP.AddConn(conn.Conn, meta, conn.isHTTP2)
 		a.finishSetup(conn.engines)
 		return
 	}
 
+	// In all other cases the acceptor tracks the connection until onClosed runs, so that stop can close or await it.
 	a.finishSetup(conn.engines)
 	a.connWG.Add(1)
 	stopConnWatch := context.AfterFunc(a.connCtx, closeSocket)
@@ -186,6 +192,7 @@ func (a *acceptor) setUpConn(socket net.Conn, useTLS bool) (conn clientConn, err
 		return conn, err
 	}
 
+	// Let responses advertise HTTP/3 whenever the UDP port with the same address is open.
 	if udpPort := a.udpPorts[local]; udpPort != nil {
 		conn.meta.HasHTTP3 = &udpPort.listening
 	}
@@ -209,6 +216,7 @@ func (a *acceptor) setUpConn(socket net.Conn, useTLS bool) (conn clientConn, err
 	}
 	conn.meta.PeerString = conn.meta.Peer.String()
 
+	// Find out which protocol the client speaks: by ALPN with TLS, and otherwise from its first bytes.
 	headerTimeout := cmp.Or(timeouts.Header, cfg.Timeouts.ClientIO)
 	if err := conn.SetReadDeadline(time.Now().Add(headerTimeout)); err != nil {
 		return conn, err
@@ -232,6 +240,7 @@ const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 func sniffHTTP2(c net.Conn) (_ net.Conn, isHTTP2 bool, err error) {
 	buf := make([]byte, 256) // large enough that many requests need no second read
 	var total int
+	// Keep reading while the bytes so far could still be the start of the preface.
 	for total < len(http2Preface) && strings.HasPrefix(http2Preface, string(buf[:total])) {
 		n, err := c.Read(buf[total:])
 		total += n
@@ -270,6 +279,7 @@ func (a *acceptor) stop(grace, linger time.Duration) {
 	setupTimer := time.AfterFunc(shutdownSetupTimeout, a.cancelSetup)
 	defer setupTimer.Stop()
 
+	// Closing a.stopping makes the HTTP servers shut down. They read lingerTimeout, so set that first.
 	a.lingerTimeout = linger
 	close(a.stopping)
 	a.stopHTTP3()

@@ -36,8 +36,8 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	return nil
 }
 
-// Publish starts serving the routes in next. The pools of Services for which held returns true keep their current
-// backends.
+// Publish starts serving the routes in next. It does nothing until the Ingresses have synced. If held returns true for
+// a Service, the pools of that Service keep their current backends.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -55,6 +55,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.streams.Apply(s.latestPlan)
 	s.published.Store(true)
 
+	// Wake the goroutines that open and close ports: those for classes, for Gateways, and Run for the shared address.
 	s.classPorts.changed.Notify()
 	if next.GatewayAPI.Synced { // with only some of the routes, valid requests would get 404
 		s.gatewayPorts.changed.Notify()

@@ -18,6 +18,7 @@ import (
 // file, so that a browser's security exception survives a restart. A new one is generated if the file is missing,
 // expired or corrupt, as after a full disk. If file is empty, nothing is stored.
 func LoadOrCreateCertificate(file string) (*tls.Certificate, error) {
+	// The file holds both the certificate and its key.
 	stored, err := tls.LoadX509KeyPair(file, file)
 	if err == nil && time.Now().Before(stored.Leaf.NotAfter) {
 		return &stored, nil

@@ -88,6 +88,7 @@ func (s *Server) classRoutesFunc(class string) func() *filter.Routes {
 // localListenAddr returns the address on which this proxy serves port 80 or 443 of a class, or the zero value if it is
 // not listening there. It is the callback for upstream.Resolver.LocalListenAddr.
 func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
+	// A class with a dedicated address is served on its target ports.
 	if class != "" {
 		targetPort := s.latestSnapshot.Load().ClassTargetPort(class, port)
 		if listening, _ := s.ListensOnTargetPort(targetPort); !listening {
@@ -96,6 +97,7 @@ func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(s.cfg.Addrs[0], targetPort)
 	}
 
+	// For the shared address, map 80 or 443 to the port that was actually bound.
 	var listenPort uint16
 	switch port {
 	case route.DefaultPorts.HTTP:
@@ -114,6 +116,7 @@ func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
 func (s *Server) isProxyAddr(class string, addr netip.AddrPort) bool {
 	snapshot := s.latestSnapshot.Load()
 	service := model.ClassService(class)
+	// First check for a node's address. A proxy pod is reachable there only through host ports.
 	if pod := s.cfg.Pod; pod != nil {
 		service = pod.ProxyService
 		usesHostPorts := pod.SourceRangesService == service
@@ -127,6 +130,7 @@ func (s *Server) isProxyAddr(class string, addr netip.AddrPort) bool {
 		}
 	}
 
+	// Then check the class's own Service, and the Services that were taken over from ingress-nginx.
 	if hasFrontend(snapshot.Service(service), addr) {
 		return true
 	}
@@ -158,6 +162,7 @@ func hasEndpointOnNode(snapshot *model.Snapshot, name model.ServiceName, nodeAdd
 
 // diffClassPorts is the portDiffFunc for classes. It reports every target port that a class has in either plan.
 func diffClassPorts(old, next *route.Plan, update func(uint16, *portOwner)) {
+	// Mark all old ports as unused (nil). The second loop overwrites those that are still in use.
 	owners := map[uint16]*portOwner{}
 	for _, class := range old.DedicatedClasses() {
 		if ports := old.TargetPorts(class); ports != (route.Ports{}) {

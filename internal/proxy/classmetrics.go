@@ -21,8 +21,8 @@ import (
 	"minato/internal/sys/version"
 )
 
-// collector exports minato's own metrics, and ingress-nginx-compatible metrics for the classes that enable them. It
-// describes only minato's metrics, because the labels of the others depend on the flags of each class.
+// collector exports minato's own metrics. For the classes that enable them, it also exports metrics that are compatible
+// with ingress-nginx. Describe leaves those out, because their labels depend on the flags of each class.
 type collector struct {
 	*record.Metrics
 	server *Server
@@ -110,7 +110,7 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	stats.Collect(out)
 	sendMetric(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(stats.Requests.Load()))
 
-	// Connections are attributed to a class only if it owns the port.
+	// Connections are counted by port, so report them only if the port has the settings of an ingress-nginx class.
 	if s.plan.Port(route.IngressPort(plainPort)).Controller.IsTakenOver() {
 		closed := stats.Closed.Load() // load this first, so that the difference is never negative
 		accepted := stats.Accepted.Load()
@@ -126,6 +126,7 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	collectors.NewProcessCollector(processOpts).Collect(out)
 	sendMetric(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
 
+	// minato never reloads, so the reload metrics of ingress-nginx report changes of the configuration's hash.
 	config := s.currentConfigVersion()
 	sendMetric(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(config.hash))
 	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(config.changes))
@@ -192,6 +193,7 @@ func (s classScrape) currentConfigVersion() configVersion {
 // orphanStatus records whether any backend of an Ingress lacks its Service, or has no ready endpoint.
 type orphanStatus struct{ noService, noEndpoint bool }
 
+// orphanStatuses checks the backends of each Ingress of the class, for the orphan_ingress metric.
 func (s classScrape) orphanStatuses() map[model.IngressName]orphanStatus {
 	statuses := map[model.IngressName]orphanStatus{}
 	for rule := range s.classRules {
@@ -231,6 +233,7 @@ func (s classScrape) collectCertificates(out chan<- prometheus.Metric) {
 		}
 
 		secret, _ := model.ParseObjectName(host.TLS.Secret) // zero if the Ingress names no Secret
+		// A host without a certificate of its own is reported with the default certificate and its Secret.
 		cert := cmp.Or(host.TLS.Certificate, defaultCert)
 		if cert == defaultCert {
 			secret = defaultSecret

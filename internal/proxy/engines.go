@@ -57,6 +57,7 @@ func (a *acceptor) enginesFor(timeouts model.ClientTimeouts) *engineSet {
 		return engines
 	}
 
+	// At the limit, retire all sets. Their servers shut down gracefully, and new connections start new sets.
 	if len(a.enginesByTimeouts) == maxEngineSets {
 		for _, old := range a.enginesByTimeouts {
 			close(old.retired)
@@ -86,6 +87,7 @@ func (a *acceptor) startHTTPServers(engines *engineSet, timeouts model.ClientTim
 	headerTimeout := cmp.Or(timeouts.Header, ioTimeout)
 	window := cfg.Budget.HTTP2Window()
 
+	// The standard engine is net/http, which serves both HTTP versions. The servers below are minato's own.
 	if cfg.Engine == route.EngineStandard {
 		engines.netHTTP = nethttp.NewServer(a.connCtx, a.entry.chain, headerTimeout, ioTimeout, idleTimeout, window,
 			a.rejectionCounter(), cfg.Log)

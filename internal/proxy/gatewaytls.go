@@ -29,6 +29,7 @@ func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []stri
 		return nil, nil, errUnknownServerName
 	}
 
+	// rule is the TLSRoute rule for the server name, if any. Stream listeners and PostgreSQL clients need one.
 	rule := plan.PassthroughRule(conn.gateway.Target, conn.serverName)
 	switch {
 	case (listener.ForwardsStreams() || conn.postgres) && rule == nil:
@@ -107,6 +108,7 @@ func newListenerConfig(listener *model.Listener) *tls.Config {
 		config.Certificates = append(config.Certificates,
 			tls.Certificate{Certificate: cert.Chain, PrivateKey: cert.Key.Reveal(), Leaf: leaf})
 	}
+	// If GetCertificate returns nil, crypto/tls chooses from config.Certificates itself.
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return exactCertificate(config.Certificates, hello), nil
 	}

@@ -74,11 +74,13 @@ const predecessorTimeout = 75 * time.Second
 // serveHTTP3WithRetry serves HTTP/3 on a port until ctx is done, and retries after errors such as a port in use.
 func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {
 	s := a.server
+	// Clear the port's problem when HTTP/3 is no longer wanted.
 	defer s.http3.reportProblem(s, port, nil)
 
 	start := time.Now()
 	for ctx.Err() == nil {
 		err := a.serveHTTP3(ctx, port)
+		// After an upgrade, the old process keeps the port while it drains. That is a problem only if it takes too long.
 		heldByPredecessor := errors.Is(err, unix.EADDRINUSE) && s.cfg.HandoverSockets.HasPredecessor()
 		if !heldByPredecessor || time.Since(start) > predecessorTimeout {
 			s.http3.reportProblem(s, port, err)
@@ -100,6 +102,7 @@ func (a *acceptor) serveHTTP3(acceptCtx context.Context, port *http3Port) error 
 	port.listening.Store(true)
 	defer port.listening.Store(false)
 
+	// When acceptCtx ends, stop advertising HTTP/3, and limit how long the open connections may drain.
 	connCtx, cancelConns := context.WithCancel(a.connCtx)
 	defer cancelConns()
 	stopWatch := context.AfterFunc(acceptCtx, func() {
@@ -112,6 +115,7 @@ func (a *acceptor) serveHTTP3(acceptCtx context.Context, port *http3Port) error 
 	})
 	defer stopWatch()
 
+	// Derive the stateless reset key from the key of the default certificate, so that it is the same after a restart.
 	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has already validated the key
 	server := nethttp.HTTP3Server{
 		Handler:           a.entry.chain,
@@ -151,6 +155,7 @@ func (a *acceptor) admitQUIC(ctx context.Context, port *http3Port, peer netip.Ad
 		timeouts = proxyConfig.ClientTimeouts
 	}
 
+	// The TLS handshake finds hello in the context, and fills it in. DescribeConn reads it afterwards.
 	hello := &helloConn{gateway: a.gateway}
 	return &nethttp.QUICClient{
 		Context:           context.WithValue(ctx, helloKey{}, hello),
@@ -215,7 +220,8 @@ type http3State struct {
 	conntrack *nfnl.Conn // opened on first use
 }
 
-// reportProblem records why a port is not being served. A nil err clears the problem.
+// reportProblem records why a port is not being served; a nil err clears the problem. It logs and calls OnChange only
+// if the problem has changed.
 func (h *http3State) reportProblem(s *Server, port *http3Port, err error) {
 	var problem string
 
@@ -261,6 +267,7 @@ func (h *http3State) isDNATed(s *Server, local, peer netip.AddrPort) bool {
 		s.cfg.Log.Debug("ingress: conntrack does not know a client of HTTP/3", "client", peer, "error", err)
 		return false
 	}
+	// Replies come from the translated address, so without DNAT their source equals the original destination.
 	return flow.ReplySrc != flow.Dst
 }
 

@@ -30,14 +30,15 @@ func (s *Server) startSharedAcceptor(ctx context.Context) (*acceptor, error) {
 	return a, nil
 }
 
-// listenWithFallback listens on port, and also on servicePort unless that is 0. It returns the listeners and the main
-// port that it bound. In a pod it uses only servicePort. With SharedNetns, if port is in use, it falls back to
-// servicePort or else to any free port.
+// listenWithFallback listens on port, and also on servicePort unless that is 0. It returns the listeners, and the port
+// that is the main one. With SharedNetns, it falls back to another port if port is in use.
 func (s *Server) listenWithFallback(ctx context.Context, port, servicePort uint16) ([]net.Listener, uint16, error) {
+	// A pod gets its traffic only on the port that the proxy's Service targets.
 	if s.cfg.Pod != nil {
 		return s.listenOnAllAddrs(ctx, servicePort, servicePort)
 	}
 
+	// If another process has the usual port, use servicePort instead, or else any free port.
 	listeners, boundPort, err := s.listenOnAllAddrs(ctx, port, port)
 	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
 		if servicePort == 0 {
@@ -49,6 +50,7 @@ func (s *Server) listenWithFallback(ctx context.Context, port, servicePort uint1
 		return listeners, boundPort, err
 	}
 
+	// The main port is open. In a shared network namespace, carry on even if servicePort is taken.
 	serviceListeners, _, err := s.listenOnAllAddrs(ctx, servicePort, servicePort)
 	if s.cfg.SharedNetns && errors.Is(err, ErrPortInUse) {
 		s.cfg.Log.Warn("ingress: the Service in front does not lead to this node; free the port and restart minato",
@@ -63,7 +65,8 @@ func (s *Server) listenWithFallback(ctx context.Context, port, servicePort uint1
 }
 
 // listenOnAllAddrs listens on the same port on every address, and returns that port. If port is 0, it picks a free one.
-// nominalPort names the sockets for the handover to a new process, whichever port is bound.
+// A socket that the previous process has handed over is reused. Such sockets are found by a name that contains
+// nominalPort, which stays the same even if the bound port was picked at random.
 func (s *Server) listenOnAllAddrs(ctx context.Context, nominalPort, port uint16) ([]net.Listener, uint16, error) {
 	var listeners []net.Listener
 	for _, ip := range s.cfg.Addrs {
@@ -81,6 +84,7 @@ func (s *Server) listenOnAllAddrs(ctx context.Context, nominalPort, port uint16)
 			return nil, 0, fmt.Errorf("listen on %s: %w", addr, err)
 		}
 
+		// If the kernel has picked the port, use the same one for the remaining addresses.
 		port = netip.MustParseAddrPort(listener.Addr().String()).Port()
 		listeners = append(listeners, listener)
 	}

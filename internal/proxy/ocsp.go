@@ -51,6 +51,7 @@ type staple struct {
 // stapleFor returns the OCSP response for a certificate chain, or nil if there is no valid one yet. It never waits for
 // the responder: the first call for a chain starts fetching the response in the background.
 func (s *stapler) stapleFor(chain [][]byte) []byte {
+	// An OCSP request needs the issuer, which follows the leaf in the chain.
 	if len(chain) < 2 {
 		return nil
 	}
@@ -138,8 +139,8 @@ func (s *stapler) evictIfIdle(key stapleKey, entry *staple) bool {
 	return true
 }
 
-// queryResponder returns a verified, current OCSP response for leaf, whatever its status. It sets NextUpdate to the
-// time until which the response may be used, at most maxStapleAge from now.
+// queryResponder returns a verified, current OCSP response for leaf, even if it says that leaf is revoked. It changes
+// the response's NextUpdate to the time until which the response may be used, at most maxStapleAge from now.
 func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 	if len(leaf.OCSPServer) == 0 || leaf.CheckSignatureFrom(issuer) != nil {
 		return nil, errors.New("the certificate names no responder, or its issuer does not follow it in tls.crt")
@@ -158,6 +159,7 @@ func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response
 		return nil, fmt.Errorf("ask %.200s: %w", leaf.OCSPServer[0], err)
 	}
 
+	// Pass no issuer to the parser, because checkOCSPSigner verifies the signer instead.
 	response, err := ocsp.ParseResponseForCert(body, leaf, nil)
 	if err == nil {
 		err = checkOCSPSigner(response, issuer)
@@ -180,8 +182,8 @@ func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response
 }
 
 // checkOCSPSigner verifies that a response was signed by the issuer, or by a responder that the issuer has delegated to
-// (RFC 6960, section 4.2.2.2). Package ocsp alone would accept any certificate from the issuer as the signer, but not
-// the issuer's own.
+// (RFC 6960, section 4.2.2.2). The check in package ocsp is not used: it accepts any certificate that the issuer has
+// signed, and rejects a response that includes the issuer's own certificate.
 func checkOCSPSigner(response *ocsp.Response, issuer *x509.Certificate) error {
 	err := response.CheckSignatureFrom(issuer)
 	signer := response.Certificate // the parser has already checked the signature against this certificate
@@ -189,6 +191,7 @@ func checkOCSPSigner(response *ocsp.Response, issuer *x509.Certificate) error {
 		return err
 	}
 
+	// The issuer has not signed the response itself, so the included certificate must be that of its responder.
 	now := time.Now()
 	isResponder := slices.Contains(signer.ExtKeyUsage, x509.ExtKeyUsageOCSPSigning)
 	if !isResponder || now.Before(signer.NotBefore) || now.After(signer.NotAfter) {

@@ -36,6 +36,7 @@ func (s *Server) acceptProxyHeader(conn *clientConn, cfg *model.ProxyConfig) err
 		return nil
 	}
 
+	// The settings can change while the connection is open, so give later requests a way to check the trust again.
 	peer := conn.meta.SocketAddr
 	policy.trustedBy = func(current *model.ProxyConfig) bool {
 		currentPolicy, stillExpected := s.proxyHeaderPolicyFor(peer, current)
@@ -58,12 +59,15 @@ func (s *Server) proxyHeaderPolicyFor(
 		policy.timeout = cmp.Or(cfg.ClientTimeouts.ProxyHeader, policy.timeout)
 	}
 
+	// The proxy-wide ranges override the class's settings. They also apply at the address that all classes share.
 	globalRanges := s.cfg.ProxyProtocol
 	if len(globalRanges) > 0 || cfg == nil || cfg.Placement == model.AtSharedAddress {
 		policy.trusted = true
 		return policy, model.PrefixesContain(globalRanges, peer)
 	}
 
+	// Otherwise the class or Gateway decides. An ingress-nginx class that enables the protocol expects the header from
+	// every peer, but uses it only from trusted ones.
 	policy.trusted = model.PrefixesContain(cfg.TrustedProxies.Ranges, peer.WithZone(""))
 	// The proxy sends no header when it calls one of its own hosts for auth-url.
 	policy.optional = slices.Contains(s.cfg.Addrs, peer)
@@ -92,6 +96,7 @@ func (p proxyHeaderPolicy) readHeader(c net.Conn, meta *message.Conn) (_ net.Con
 		}
 	}
 
+	// r may have read past the header, so put those bytes back.
 	buffered, _ := r.Peek(r.Buffered())
 	return wire.WithPrefix(c, buffered), err
 }
@@ -171,10 +176,12 @@ func readProxyHeaderV2(r *bufio.Reader) (src, dst netip.AddrPort, err error) {
 	if err != nil {
 		return src, dst, err
 	}
+	// The first 12 bytes are the signature. length counts the bytes after the fixed part.
 	command := fixed[12]
 	family := fixed[13]
 	length := int(binary.BigEndian.Uint16(fixed[14:]))
 
+	// The load balancer's own connections, such as health checks, have no addresses to read.
 	isLocal := command == proxyV2CommandLocal || (command == proxyV2CommandProxy && family == proxyV2FamilyUnspec)
 	if !isLocal {
 		addrSize := map[byte]int{proxyV2FamilyTCP4: 4, proxyV2FamilyTCP6: 16}[family]
@@ -195,6 +202,7 @@ func readProxyHeaderV2(r *bufio.Reader) (src, dst netip.AddrPort, err error) {
 		dst = netip.AddrPortFrom(dstIP.Unmap(), binary.BigEndian.Uint16(ports[2:]))
 	}
 
+	// So far the header was only peeked at. Now consume it, including any extensions.
 	_, err = r.Discard(proxyV2FixedSize + length)
 	return src, dst, err
 }

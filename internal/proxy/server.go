@@ -172,10 +172,10 @@ type Server struct {
 	stapler *stapler
 	http3   http3State
 
-	latestSnapshot atomic.Pointer[model.Snapshot] // already set by Withdraw, so that source ranges apply early
+	latestSnapshot atomic.Pointer[model.Snapshot] // also set by Withdraw, to apply new source ranges early
 
 	mu         sync.Mutex  // serializes Withdraw and Publish, and guards latestPlan
-	latestPlan *route.Plan // the plan for latestSnapshot; the active plan differs for held Services
+	latestPlan *route.Plan // the plan for latestSnapshot; the active plan may still have older backends
 }
 
 // listenState describes the listeners of the shared Ingress address.
@@ -264,7 +264,7 @@ func (s *Server) newDialer(ctx context.Context) *upstream.Dialer {
 func (s *Server) Listening() bool { return s.state.Load().isListening() }
 
 // ListenPorts returns the ports on which Ingresses are served, or zero while the Server is not listening. known is
-// false while the listeners have not caught up with the routes, such as right after startup.
+// false until the listeners match the routes, such as right after startup.
 func (s *Server) ListenPorts() (ports route.Ports, known bool) {
 	state := s.state.Load()
 	shouldListen := !s.isIdle()
@@ -290,6 +290,7 @@ func (s *Server) Problem() string {
 	problems = append(problems, s.http3.allProblems()...)
 
 	plan := s.Plan()
+	// A class that cannot be reached is a problem only if it has something to serve.
 	for _, class := range plan.DedicatedClasses() {
 		reason := plan.UnreachableReason(class)
 		if reason != "" && !plan.ClassView(class).Empty() {
@@ -326,8 +327,10 @@ func (s *Server) Run(ctx context.Context) error {
 	wg.Go(func() { s.classPorts.run(ctx) })
 	wg.Go(func() { s.streams.Run(ctx, s.streamGracePeriod) })
 
-	var active *acceptor // nil while not listening
+	// active serves the shared Ingress address. It is nil while not listening, and its methods then do nothing.
+	var active *acceptor
 	for {
+		// Listen only while there is something to serve.
 		var retry <-chan time.Time
 		if s.isIdle() {
 			s.setState(listenState{})
@@ -352,7 +355,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return nil
 		case <-s.routesChanged:
 		case <-retry:
-		case err := <-active.listenErrors():
+		case err := <-active.listenErrors(): // drop the connections; the next iteration listens again
 			s.setState(listenState{problem: noIngressPrefix + err.Error()})
 			active.stop(0, 0)
 			active = nil

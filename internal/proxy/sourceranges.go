@@ -19,15 +19,16 @@ var (
 	errBypassedService     = errors.New("the client has not come through the Service of the Gateway or the class")
 )
 
-// checkPeer returns an error if a new connection from peer must be refused. For a Gateway or a class with a dedicated
-// address, the source ranges are enforced at its Service. So external clients must not bypass that Service by
-// connecting to a node's address. cameThroughService is called only when that needs to be checked.
+// checkPeer returns an error if a new connection from peer must be refused. cameThroughService needs a system call, so
+// it is called only if its result matters.
 func (a *acceptor) checkPeer(peer netip.Addr, cameThroughService func() bool) error {
 	s := a.server
 	if a.gateway == nil && !s.sourceRangesAdmit(a.entry.class, peer) {
 		return errOutsideSourceRanges
 	}
 
+	// The source ranges of a Gateway or a class with a dedicated address are enforced at its Service. So a client from
+	// outside the cluster must not bypass that Service by connecting to a node's address.
 	hasDedicatedAddress := a.gateway != nil || a.entry.class != ""
 	if hasDedicatedAddress && s.cfg.Pod == nil && !cameThroughService() && !s.isClusterAddr(peer) {
 		return errBypassedService
@@ -73,8 +74,8 @@ func isDNATed(socket net.Conn) bool {
 }
 
 // originalDestination returns the destination of a connection before DNAT, or the zero value if conntrack has no entry
-// for it. Package unix has no getter for SO_ORIGINAL_DST, so this uses two getters whose results start with enough
-// room for a socket address.
+// for it. Package unix has no getter for SO_ORIGINAL_DST. So this function borrows the getters of two unrelated
+// options, whose result types are large enough for the socket address that the kernel writes.
 func originalDestination(fd int, ipv6 bool) netip.AddrPort {
 	if ipv6 {
 		info, err := unix.GetsockoptIPv6MTUInfo(fd, unix.SOL_IPV6, unix.SO_ORIGINAL_DST)
@@ -89,7 +90,7 @@ func originalDestination(fd int, ipv6 bool) netip.AddrPort {
 	if err != nil {
 		return netip.AddrPort{}
 	}
-	sockaddr := mreq.Multiaddr // holds a struct sockaddr_in
+	sockaddr := mreq.Multiaddr // a struct sockaddr_in: 2 bytes of family, 2 of port, 4 of address
 	addr := netip.AddrFrom4([4]byte(sockaddr[4:8]))
 	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(sockaddr[2:]))
 }

@@ -40,16 +40,17 @@ func (s *Server) streamGracePeriod() time.Duration {
 	return grace
 }
 
-// admitsStream reports whether the source ranges of the class's Service allow a TCP or UDP client. On a node, external
-// TCP connections must also have come through a Service. The kernel does not report that for UDP, where socket is nil.
+// admitsStream reports whether the source ranges of the class's Service allow a TCP or UDP client. socket is nil for
+// UDP.
 func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket net.Conn) bool {
 	service := model.IngressService
 	switch {
-	case slices.Contains(s.cfg.Addrs, peer):
+	case slices.Contains(s.cfg.Addrs, peer): // the proxy's own addresses are always allowed
 		return true
 	case s.cfg.Pod != nil:
 		service = s.cfg.Pod.SourceRangesService
 	case socket != nil && !isDNATed(socket) && !s.isClusterAddr(peer):
+		// An external client has bypassed the Service. A UDP socket does not reveal that, so only TCP is checked.
 		return false
 	case class.Placement == model.AtDedicatedAddress:
 		service = model.ClassService(class.Class)
@@ -71,6 +72,7 @@ func readStreamProxyHeader(c net.Conn, class *model.ProxyConfig) (_ net.Conn, cl
 		return nil, client, err
 	}
 
+	// r may have read past the header, so put those bytes back.
 	buffered, _ := r.Peek(r.Buffered())
 	return wire.WithPrefix(c, buffered), client, c.SetReadDeadline(time.Time{})
 }

@@ -43,7 +43,7 @@ func (s *Server) GatewaysSynced() bool {
 // goroutine, so that one port never blocks another.
 type targetPorts struct {
 	server    *Server
-	changed   wake.Signal // notified when a plan is published that includes all port owners
+	changed   wake.Signal // notified after Publish, once the plan is known to list every port
 	diffPorts portDiffFunc
 
 	sockets  map[uint16]*targetSocket // accessed only by the run goroutine
@@ -116,6 +116,7 @@ func (t *targetPorts) run(ctx context.Context) {
 		case <-t.changed:
 		}
 
+		// Open and close ports to match the new plan. Report it as synced once each new port has been tried.
 		plan := t.server.Plan()
 		var firstAttempts sync.WaitGroup
 		t.diffPorts(applied, plan, func(number uint16, owner *portOwner) {
@@ -128,8 +129,9 @@ func (t *targetPorts) run(ctx context.Context) {
 	}
 }
 
-// updateSocket opens, keeps or closes the socket of one port. A new owner always gets a new socket, so that it inherits
-// no connections. firstAttempts is incremented until the first attempt to listen on a new socket has finished.
+// updateSocket opens, keeps or closes the socket of one port. owner is nil if the port is no longer used. A new owner
+// always gets a new socket, so that it inherits no connections. The caller can use firstAttempts to wait until each new
+// socket has tried to listen once.
 func (t *targetPorts) updateSocket(
 	ctx context.Context, number uint16, owner *portOwner, firstAttempts *sync.WaitGroup,
 ) {
@@ -169,9 +171,10 @@ func (t *targetPorts) removeSocket(socket *targetSocket) {
 }
 
 // serveSocket listens on a target port, retrying after errors, until the socket is removed or ctx is done. It calls
-// attempted after each attempt to listen.
+// onAttempt after each attempt to listen.
 func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, onAttempt func()) {
-	var active *acceptor // nil while not listening
+	// active is nil while not listening. Its methods then do nothing, and listenErrors never delivers an error.
+	var active *acceptor
 	var retry <-chan time.Time
 	for {
 		if active == nil {
@@ -185,33 +188,35 @@ func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, onA
 		}
 		active.syncHTTP3()
 
-		var grace, linger time.Duration
 		select {
-		case <-retry:
-			continue
-		case <-socket.changed:
-			continue
-		case err := <-active.listenErrors():
+		case <-retry: // try to listen again
+		case <-socket.changed: // HTTP/3 may have been enabled or disabled
+		case err := <-active.listenErrors(): // drop the connections; the next iteration listens again
 			t.reportProblem(socket, err)
 			active.stop(0, 0)
 			active = nil
-			continue
 		case <-ctx.Done():
-			grace, linger = t.server.shutdownTimeouts()
+			grace, linger := t.server.shutdownTimeouts()
+			socket.releaseAndDrain(active, grace, linger)
+			return
 		case <-socket.removed:
-			grace = min(t.server.cfg.GracePeriod, shortGracePeriod)
+			grace := min(t.server.cfg.GracePeriod, shortGracePeriod)
+			socket.releaseAndDrain(active, grace, 0)
+			return
 		}
-
-		// Free the port for its next owner before draining the connections.
-		if active != nil {
-			closeAll(active.listeners)
-		}
-		close(socket.released)
-		active.stop(grace, linger)
-		return
 	}
 }
 
+// releaseAndDrain frees the port for its next owner, and then waits for the open connections to end. active may be nil.
+func (s *targetSocket) releaseAndDrain(active *acceptor, grace, linger time.Duration) {
+	if active != nil {
+		closeAll(active.listeners)
+	}
+	close(s.released)
+	active.stop(grace, linger)
+}
+
+// startAcceptor opens a target port on all addresses, and starts serving it for its Gateway or class.
 func (t *targetPorts) startAcceptor(ctx context.Context, socket *targetSocket) (*acceptor, error) {
 	listeners, _, err := t.server.listenOnAllAddrs(ctx, socket.number, socket.number)
 	if err != nil {
@@ -232,8 +237,8 @@ func (t *targetPorts) startAcceptor(ctx context.Context, socket *targetSocket) (
 	return newAcceptor(ctx, t.server, socket.class, gateway, plainListeners, tlsListeners), nil
 }
 
-// reportProblem records why a port is not being served, or that it is if err is nil. It logs and calls OnChange only
-// when the state changes.
+// reportProblem records why a port is not being served. A nil err means that the port is listening. It logs and calls
+// OnChange only when the state changes.
 func (t *targetPorts) reportProblem(socket *targetSocket, err error) {
 	var problem string
 	if err != nil {
@@ -258,10 +263,12 @@ func (t *targetPorts) reportProblem(socket *targetSocket, err error) {
 	t.server.cfg.OnChange()
 }
 
+// setSynced records whether all ports have been tried once, and calls OnChange if that has changed. It skips the call
+// for classes if none of them has a target port, because then nothing waits for those ports.
 func (t *targetPorts) setSynced(synced bool) {
 	t.mu.Lock()
 	changed := t.synced != synced
-	noClassPorts := t == t.server.classPorts && len(t.problems) == 0 // then nothing waits for them to sync
+	noClassPorts := t == t.server.classPorts && len(t.problems) == 0
 	t.synced = synced
 	t.mu.Unlock()
 

@@ -55,7 +55,8 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 		return err
 	}
 
-	// Read through hello only if passthrough is possible on this port, because it records the ClientHello.
+	// hello carries the state of the handshake. If the connection is read through it, it also records the ClientHello.
+	// That is needed only on ports where passthrough is possible.
 	batchConn := &wire.BatchConn{Conn: conn.Conn}
 	hello := &helloConn{Conn: batchConn, gateway: conn.meta.Gateway, postgres: conn.meta.Postgres}
 	transport := net.Conn(batchConn)
@@ -63,6 +64,8 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 		transport = hello
 	}
 
+	// configForClient finds hello in the context. It aborts the handshake with errPassedThrough if the backend terminates
+	// TLS, and the recorded bytes are then put back for the backend.
 	tlsConn := tls.Server(transport, t.config)
 	ctx := context.WithValue(context.Background(), helloKey{}, hello)
 	err := tlsConn.HandshakeContext(ctx)
@@ -77,6 +80,7 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 		_, _ = io.WriteString(conn, "HTTP/1.0 400 Bad Request\r\n\r\nThis port is for HTTPS.\n")
 	}
 
+	// The proxy terminates TLS. If the handshake has failed, the fields below are set anyway, and err is returned.
 	state := tlsConn.ConnectionState()
 	hello.recordSession(conn.meta, &state)
 	conn.meta.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
@@ -84,6 +88,7 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	conn.passthrough = hello.rule
 	conn.tlsTerminated = true
 
+	// net/http recognizes HTTP/2 only on a plain *tls.Conn, so in that case writes are batched in the background.
 	conn.Conn = batchConn.WrapTLS(tlsConn)
 	if conn.isHTTP2 && t.needsRawTLSConn {
 		conn.Conn = tlsConn
@@ -114,6 +119,7 @@ func (t *tlsTerminator) configForClient(hello *tls.ClientHelloInfo) (*tls.Config
 		config, conn.rule, err = t.ingressConfigForClient(conn)
 	}
 
+	// After an error, suppress the TLS alert. After a success, the recorded ClientHello is no longer needed.
 	conn.discardWrites = err != nil
 	if err == nil {
 		conn.recorded = nil
@@ -159,6 +165,7 @@ func (c *helloConn) recordSession(meta *message.Conn, state *tls.ConnectionState
 		CertRequested:    c.certRequested,
 		PeerCertificates: state.PeerCertificates,
 	}
+	// The last certificate of a verified chain is the CA that vouches for the client.
 	if chains := state.VerifiedChains; len(chains) > 0 {
 		meta.ClientCA = chains[0][len(chains[0])-1].Raw
 	}
