@@ -28,7 +28,7 @@ func AcceptSSLRequest(c net.Conn) (_ net.Conn, wantsTLS bool, err error) {
 	request := make([]byte, len(sslRequest))
 	_, err = io.ReadFull(c, request)
 	if err == nil && string(request) == gssRequest {
-		_, err = io.WriteString(c, "N")
+		_, err = io.WriteString(c, "N") // decline; the client may then ask for TLS
 		if err == nil {
 			_, err = io.ReadFull(c, request)
 		}
@@ -37,7 +37,7 @@ func AcceptSSLRequest(c net.Conn) (_ net.Conn, wantsTLS bool, err error) {
 		return wire.WithPrefix(c, request), false, err
 	}
 
-	_, err = io.WriteString(c, "S")
+	_, err = io.WriteString(c, "S") // accept; the TLS handshake follows
 	return c, true, err
 }
 
