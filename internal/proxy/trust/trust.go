@@ -39,6 +39,7 @@ func (e VerifyError) IsUnknownCA() bool {
 // VerifyClient verifies the certificate chain that a client presented, leaf first. It returns "" if the chain is valid.
 func VerifyClient(certs []*x509.Certificate, auth *model.ClientAuth, now time.Time) VerifyError {
 	chains, failure := buildChains(certs, auth.CAs, auth.VerifyDepth, x509.ExtKeyUsageClientAuth, now)
+	// Use the first chain that passes the revocation check. A revoked certificate ends the search at once.
 	for _, chain := range chains {
 		failure = checkRevocations(chain, auth.CAs.Revocations, now)
 		if failure == "" || failure == errRevoked {
@@ -140,9 +141,11 @@ func checkRevocations(chain []*x509.Certificate, crls []*x509.RevocationList, no
 		return ""
 	}
 
-	// The root is checked only if it is the whole chain, and is then its own issuer.
+	// Check each certificate against the next one in the chain, which is its issuer. The root has no issuer and is
+	// skipped, unless it is the whole chain: then it counts as its own issuer.
 	rootIndex := len(chain) - 1
-	for i, cert := range chain[:max(1, rootIndex)] {
+	toCheck := chain[:max(1, rootIndex)]
+	for i, cert := range toCheck {
 		issuer := chain[min(i+1, rootIndex)]
 		if failure := checkRevocation(cert, issuer, crls, now); failure != "" {
 			return failure
@@ -164,6 +167,7 @@ func checkRevocation(cert, issuer *x509.Certificate, crls []*x509.RevocationList
 			return errRevoked
 		}
 
+		// One current CRL is enough, so an outdated one does not undo an earlier success.
 		isCurrent := !now.Before(crl.ThisUpdate) && (crl.NextUpdate.IsZero() || !now.After(crl.NextUpdate))
 		if isCurrent {
 			failure = ""
