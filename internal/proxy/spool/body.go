@@ -54,7 +54,7 @@ func (s *Store) NewBody(client netip.Addr, maxMemoryBytes int64) *Body {
 	}
 }
 
-// Fill reads r until EOF. Call it once, before any other method.
+// Fill reads r until EOF, or returns ErrFull if there is no more room. Call it once, before any other method.
 func (b *Body) Fill(r io.Reader) error {
 	var used int
 	for {
@@ -71,6 +71,7 @@ func (b *Body) Fill(r io.Reader) error {
 			continue
 		}
 
+		// The tail block is full, so store it and start filling an empty one.
 		if !b.storeTail() {
 			if !b.createFileFailed { // createFile has logged that failure
 				b.store.reportFull()
@@ -89,6 +90,7 @@ func (b *Body) storeTail() bool {
 	if b.moveTailToFile() {
 		return true
 	}
+	// The file cannot be used, so let the body exceed its usual share of memory.
 	return b.size <= maxBytesWithoutFile && b.moveTailToMemory()
 }
 
@@ -123,6 +125,7 @@ func (b *Body) reserveDisk() bool {
 		return false
 	}
 
+	// Create the file on first use, unless the client has too many files open.
 	if b.file == nil && s.files.acquire(b.client, 1) {
 		b.file = s.createFile()
 		if b.file == nil {
@@ -185,17 +188,19 @@ func (r *bodyReader) Read(p []byte) (n int, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
+	// The body is stored in three parts: memory blocks, the file, and the tail block. Read from the part that contains
+	// r.offset. fileOffset is relative to the start of the file.
 	fileOffset := r.offset - int64(len(b.memoryBlocks))*blockSize
 	switch {
 	case r.offset == b.size:
 		// Nothing is left to read.
-	case b.tail == nil:
+	case b.tail == nil: // the body was closed
 		return 0, os.ErrClosed
-	case fileOffset < 0:
+	case fileOffset < 0: // in a memory block
 		n = copy(p, b.memoryBlocks[r.offset/blockSize][r.offset%blockSize:])
-	case fileOffset < b.fileBytes:
+	case fileOffset < b.fileBytes: // in the file
 		n, err = b.file.ReadAt(p[:min(int64(len(p)), b.fileBytes-fileOffset)], fileOffset)
-	default:
+	default: // in the tail block
 		n = copy(p, b.tail[fileOffset-b.fileBytes:][:b.size-r.offset])
 	}
 

@@ -100,8 +100,8 @@ func (s *Store) reportFull() {
 	})
 }
 
-// budget shares bytes or files among clients. A client may never acquire more than would remain free, so it gets at
-// most half, and there is always room for the next client.
+// budget shares bytes or files among clients. No client may hold more than the amount that stays free. So one client
+// gets at most half, and there is always room for the next one.
 type budget struct {
 	mu           sync.Mutex
 	free         int64
