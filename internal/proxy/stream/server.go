@@ -66,8 +66,8 @@ type Server struct {
 	stopped bool
 }
 
-// portKey identifies the sockets of a port. It includes the class, so that a class never inherits clients that are
-// waiting for another one.
+// portKey identifies the sockets of a port. It includes the class, so that a port that moves to another class gets new
+// sockets. Clients that were queued for the old class then never reach the new one.
 type portKey struct {
 	class, name string
 	target      uint16
@@ -77,7 +77,7 @@ type port struct {
 	portKey
 	stream     atomic.Pointer[route.Stream]
 	roundRobin atomic.Uint32 // counter for choosing the next backend
-	sockets    []io.Closer   // nil while it has a problem
+	sockets    []io.Closer   // nil while the port could not be opened
 	problem    string
 }
 
@@ -102,6 +102,7 @@ func (s *Server) Apply(plan *route.Plan) {
 		return
 	}
 
+	// Move the ports that are still wanted from s.ports to next. Those left in s.ports are then closed.
 	next := map[portKey]*port{}
 	for _, stream := range streams {
 		key := portKey{class: stream.Class.Class, name: stream.Name(), target: s.cfg.TargetPort(stream)}
@@ -147,6 +148,7 @@ func (s *Server) openPorts() {
 			s.listenFailed.Notify()
 		}
 
+		// Log and report a problem only when it appears, changes or goes away.
 		if problem == p.problem {
 			continue
 		}
@@ -268,6 +270,7 @@ func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
 
 	settings := &stream.Class.StreamSettings
 	start := time.Now()
+	// Each connection starts at the next backend. A MaxAttempts of 0 never matches below, so all backends are tried.
 	first := p.roundRobin.Add(1)
 	err = errNoBackend
 	for attempt := range addrs {

@@ -60,6 +60,7 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 		return errClientDenied
 	}
 
+	// A load balancer sends its client's address in a PROXY protocol header. Use it only if the peer is trusted.
 	if stream.AcceptProxyProtocol {
 		rest, proxiedClient, err := s.cfg.ReadProxyHeader(client, stream.Class)
 		if err != nil {
@@ -71,6 +72,7 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 		}
 	}
 
+	// Charge the connection to the shared budget. It needs no extra memory.
 	holder := connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace, Host: p.name}
 	claim, ok := s.cfg.Budget.Acquire(holder, 0)
 	if !ok {
@@ -84,6 +86,7 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 	}
 	defer backend.Close()
 
+	// Tell the backend the client's address, and the public port instead of the target port.
 	if stream.SendProxyProtocol {
 		local := netip.AddrPortFrom(tcpAddrPort(client.LocalAddr()).Addr(), stream.Port)
 		if _, err := io.WriteString(backend, formatProxyHeader(peer, local)); err != nil {
@@ -125,6 +128,7 @@ func copyUntilIdle(ctx context.Context, client, backend net.Conn, idleTimeout ti
 	timer := time.AfterFunc(idleTimeout, abort)
 	defer timer.Stop()
 
+	// forward copies one direction. Both directions reset the same timer, so data in either keeps the connection open.
 	forward := func(to, from net.Conn) {
 		buf := make([]byte, 16<<10)
 		for {

@@ -79,6 +79,7 @@ func (u *udpSocket) readLoop() {
 	for {
 		n, client, err := u.conn.ReadFromUDPAddrPort(buf)
 		switch {
+		// A deadline is set only by drain, to stop this loop. Other read errors are ignored.
 		case errors.Is(err, net.ErrClosed), errors.Is(err, os.ErrDeadlineExceeded):
 			return
 		case err == nil:
@@ -111,6 +112,7 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 		}
 	}
 
+	// The client has no session, or has just lost it, so connect to a backend.
 	if s == nil {
 		c, err := u.server.dialBackend(u.port, stream)
 		if err != nil {
@@ -126,6 +128,7 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 		}
 
 		s.markActive()
+		// If no response is expected or the port has closed, the session is not kept, and serves only this datagram.
 		if responses == 0 || !u.addSession(s) {
 			defer c.Close()
 		}
@@ -206,6 +209,7 @@ func (u *udpSocket) forwardResponses(s *session) {
 
 	table := &u.server.sessions
 	for {
+		// Wait for a datagram until the session has been idle for too long. The client's datagrams also count as activity.
 		deadline := s.lastActiveAt.Load().Add(s.idleTimeout)
 		if !time.Now().Before(deadline) {
 			return
@@ -222,6 +226,7 @@ func (u *udpSocket) forwardResponses(s *session) {
 			return
 		}
 
+		// End the session once the backend has sent all expected responses. This last one is still forwarded.
 		s.markActive()
 		table.mu.Lock()
 		s.pendingResponses--
@@ -242,6 +247,7 @@ func (t *sessionTable) readDatagram(c *net.UDPConn) (buf *[maxDatagramSize]byte,
 		return nil, 0, err
 	}
 
+	// raw.Read calls this function whenever the socket may be readable, until it returns true.
 	waitErr := raw.Read(func(fd uintptr) (done bool) {
 		buf, _ = t.bufferPool.Get().(*[maxDatagramSize]byte)
 		if buf == nil {
@@ -260,8 +266,8 @@ func (t *sessionTable) readDatagram(c *net.UDPConn) (buf *[maxDatagramSize]byte,
 	return buf, n, err
 }
 
-// drain stops reading, which leaves new datagrams to a successor process that shares the socket. It closes the socket
-// after waiting for in-flight responses.
+// drain stops reading from the socket, so that a new process that shares the socket gets all further datagrams. If
+// there are sessions, it waits briefly for their responses. Then it closes the socket.
 func (u *udpSocket) drain() {
 	defer u.Close()
 	_ = u.conn.SetReadDeadline(time.Now()) // an error means that the socket is no longer being read
