@@ -58,6 +58,7 @@ func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) messag
 		return nil
 	}
 
+	// Reuse an idle encoder of this encoding and level, or else create one.
 	level = min(level, maxLevel)
 	s := &compressedStream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
 	s.encoder, _ = s.idle.Get().(encoder)
@@ -81,7 +82,7 @@ type compressedStream struct {
 	idle    *sync.Pool
 
 	out        bytes.Buffer
-	needsFlush bool  // the encoder holds input that has not reached out
+	needsFlush bool  // the encoder holds input that it has not yet written to s.out
 	err        error // returned after the bytes in out
 }
 
@@ -90,6 +91,7 @@ func (s *compressedStream) Ready() bool {
 }
 
 func (s *compressedStream) Read(p []byte) (int, error) {
+	// Encode until there is output. p serves as scratch space for the uncompressed bytes.
 	for s.out.Len() == 0 && s.err == nil && len(p) > 0 {
 		s.err = s.encodeNext(p)
 		if s.err != nil {
