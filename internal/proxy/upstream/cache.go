@@ -87,6 +87,7 @@ func (c *FetchCache) put(key CacheKey, reqHeader message.Header, status int, res
 		return
 	}
 
+	// Estimate the entry's memory: its strings, plus a fixed number of bytes for the entry and for each header field.
 	const entryOverhead, fieldOverhead = 320, 48
 	entry := &cacheEntry{
 		key:        key,
@@ -145,6 +146,7 @@ func responseTTL(h message.Header, defaultTTL time.Duration, now time.Time) time
 		return 0
 	}
 
+	// The first header that is present decides. X-Accel-Expires holds seconds, or "@" and a Unix time.
 	if value, ok := h.Lookup("X-Accel-Expires"); ok {
 		if unixTime, absolute := strings.CutPrefix(value, "@"); absolute {
 			return time.Unix(0, 0).Add(parseSeconds(unixTime)).Sub(now)

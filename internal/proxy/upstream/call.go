@@ -97,7 +97,8 @@ func (c *Call) maxAttempts() int {
 	return cmp.Or(c.MaxAttempts, defaultMaxTries)
 }
 
-// tryRemaining is the retry loop of tryBackends. tried lists the endpoints that have already failed.
+// tryRemaining is the retry loop of tryBackends. tried lists the endpoints that have already failed. It returns the
+// error of the last attempt, or ErrNoBackend if there was none.
 func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (retry bool, err error)) error {
 	if err := p.refreshExternal(); err != nil {
 		return err
@@ -110,12 +111,13 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 			e = c.chooseReachable(*p.endpoints.Load(), nil)
 		}
 
+		// A pool is closed if its route was edited after the request had matched it. It then has no endpoints, so
+		// continue in a temporary pool with the backends that it had last.
 		finalPlan := p.finalPlan.Load()
 		if e == nil && finalPlan != nil && (len(tried) == 0 || c.Retry != nil) {
-			// The route was edited after the request matched it, and its pool is closed. Use a temporary copy.
 			tempPool := p.copyWithPlan(finalPlan)
 			err = c.tryRemaining(tried, tempPool, attempt)
-			tempPool.applyPlan(nil)
+			tempPool.applyPlan(nil) // close it; a request in flight still finishes
 			return err
 		}
 		if e == nil {
@@ -125,7 +127,7 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 			continue // the endpoint has just been retired, so choose from the new list
 		}
 
-		c.End()
+		c.End() // release the endpoint of the previous attempt
 		c.Endpoint = e
 		if len(tried) > 0 {
 			c.Retries++
@@ -141,6 +143,7 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 			break
 		}
 
+		// Retry elsewhere. After a failed dial, other requests also avoid this endpoint for a while.
 		tried = append(tried, e)
 		if isDialError(err) {
 			e.avoidUntil.Store(time.Now().Add(avoidInterval).UnixNano())

@@ -74,6 +74,7 @@ func pickLeastLoaded(endpoints, tried []*Endpoint, now func() time.Time) *Endpoi
 	first := rand.IntN(n)
 	best := endpoints[first]
 	if n > 1 {
+		// Skip ahead by 1 to n-1 positions, so that the second choice differs from the first.
 		second := (first + 1 + rand.IntN(n-1)) % n
 		best = betterEndpoint(best, endpoints[second], now)
 	}

@@ -55,6 +55,7 @@ func (d *Dialer) newTransport(to destination, u model.Upstream) message.Transpor
 		return d.newClient(to, u, newTLSConfig(u, "http/1.1"))
 	}
 
+	// An HTTP/2 backend also gets an HTTP/1.1 client, for upgrades.
 	fallback := u
 	fallback.Protocol = model.HTTP
 	if u.Protocol.UsesTLS() {
@@ -87,11 +88,13 @@ func (t upgradeTransport) CloseIdle() {
 
 // newClient returns a client that speaks a single HTTP version to one backend. tlsConf is nil for plain text.
 func (d *Dialer) newClient(to destination, u model.Upstream, tlsConf *tls.Config) (client message.Transport) {
+	// dial passes the client that is returned below as the owner of its connections. At the connection limit, the budget
+	// asks owners to close idle ones.
 	dial := func(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
 		return d.dialHTTP(ctx, client, to, u, tlsConf)
 	}
 
-	// Close idle connections before the I/O timeout does, because that could expire just as the next request is sent.
+	// Close an idle connection shortly before its I/O timeout, which could otherwise expire as the next request is sent.
 	readTimeout, writeTimeout := d.ioTimeouts(u)
 	idleTimeout := min(maxIdleTimeout, min(readTimeout, writeTimeout)*11/12)
 
@@ -146,6 +149,7 @@ func (d *Dialer) dialStream(
 		conn, err = wire.NewBackendConn(raw, opts.IdleTimeout, opts.IdleTimeout)
 	}
 
+	// A PostgreSQL backend expects an SSLRequest before any TLS handshake, whether that is the client's or the proxy's.
 	sendSSLRequest := opts.Postgres && (!opts.TLSTerminated || u.Protocol.UsesTLS())
 	if err == nil && sendSSLRequest {
 		if err := d.requestPostgresTLS(ctx, conn, u); err != nil {
@@ -155,6 +159,7 @@ func (d *Dialer) dialStream(
 		}
 	}
 
+	// If the proxy has terminated the client's TLS, it starts its own TLS session with a backend that uses TLS.
 	if err == nil && opts.TLSTerminated && u.Protocol.UsesTLS() {
 		conn, err = d.handshakeTLS(ctx, conn, u, newTLSConfig(u))
 	}

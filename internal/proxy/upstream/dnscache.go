@@ -47,8 +47,8 @@ func (d *Dialer) lookupHost(ctx context.Context, host string) ([]netip.Addr, err
 		return []netip.Addr{a}, nil
 	}
 
-	// Make the name fully qualified. Otherwise the search domains would let a namespace "com" answer for "example.com". No
-	// namespace can answer for a single label.
+	// Make the name fully qualified. Otherwise, through the search domains, a Service "example" in a namespace "com" could
+	// answer for "example.com". A name without a dot cannot be hijacked like this.
 	if strings.Contains(host, ".") && !strings.HasSuffix(host, ".") {
 		host += "."
 	}
@@ -57,11 +57,13 @@ func (d *Dialer) lookupHost(ctx context.Context, host string) ([]netip.Addr, err
 	cache.mu.Lock()
 	entry := cache.entryLocked(host)
 	age := time.Since(entry.updatedAt)
+	// Refresh an answer that is no longer fresh in the background, unless a query is already running.
 	if age >= dnsFreshTTL && entry.queryDone == nil {
 		entry.queryDone = make(chan struct{})
 		go d.refreshLookup(strings.Clone(host), entry)
 	}
 
+	// Wait for that query only if the cached answer is unusable: missing, too old, or an outdated error.
 	queryDone := entry.queryDone
 	if age >= dnsStaleTTL || (age >= dnsFreshTTL && entry.err != nil) {
 		cache.mu.Unlock()
@@ -108,6 +110,7 @@ func NewLookupFunc(servers []netip.AddrPort) func(context.Context, string) ([]ne
 				},
 			}
 
+			// Each server gets an equal share of the total time.
 			timeout := lookupTimeout / time.Duration(len(servers))
 			queryCtx, cancel := context.WithTimeout(ctx, timeout)
 			addrs, err = resolver.LookupNetIP(queryCtx, "ip", host)

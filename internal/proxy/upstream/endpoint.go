@@ -52,7 +52,7 @@ func (e *Endpoint) endRequest() {
 }
 
 // retire refuses new requests, and closes the connections once no request is in flight. Closing them earlier could lose
-// a response: http.Transport considers a connection idle before a response without a body has reached the caller.
+// a response. If a response has no body, http.Transport marks its connection as idle before the caller has received it.
 func (e *Endpoint) retire() {
 	if e.inFlight.Add(retiredBit) == retiredBit {
 		e.transport.CloseIdle()

@@ -23,9 +23,9 @@ type StatusError int
 
 func (e StatusError) Error() string { return fmt.Sprintf("the response has status %d", int(e)) }
 
-// DescribeFailure explains why an attempt failed. cause is one of a few fixed sentences, and detail, which may be
-// empty, continues it. Neither quotes the response, because the owner of a route can read the result and could point
-// the route at any server.
+// DescribeFailure explains why an attempt failed. cause is one of a few fixed sentences, and detail is an optional
+// suffix for it. Neither quotes the response: the owner of a route can read the result, and could use it to spy on any
+// server.
 func DescribeFailure(err error) (cause, detail string) {
 	if isDialError(err) {
 		detail = fmt.Sprintf(" (%.300s)", err)

@@ -9,8 +9,8 @@ import (
 	"minato/internal/route"
 )
 
-// externalName is the DNS name from which a pool gets its endpoints. Its last resolution is valid until expiresAt, as
-// long as the plan does not change. It is immutable.
+// externalName is the DNS name from which a pool gets its endpoints. The resolved endpoints are valid until expiresAt,
+// or until the plan changes. An externalName is immutable.
 type externalName struct {
 	route.ExternalAddr
 	plan      weak.Pointer[route.Plan] // weak, so that an idle pool does not keep an old snapshot in memory
@@ -34,6 +34,7 @@ func (p *Pool) refreshExternal() error {
 
 		target := resolveTarget{ExternalAddr: current.ExternalAddr, Server: p.server}
 		keys, err := resolver.resolveBackends(p.dialer.BaseContext, target, model.TCP)
+		// Cache a success for a second. After a failure, next is already expired, so the next request resolves again.
 		next := &externalName{ExternalAddr: current.ExternalAddr}
 		if err == nil {
 			next.plan = weak.Make(plan)

@@ -49,12 +49,14 @@ func (p *Pool) Fetch(ctx context.Context, req *message.Request, limit int) (Fetc
 	}
 
 	result := FetchResult{Status: res.Status, Header: res.Header.Clone()}
+	// The body is either a stream or a byte slice. With a limit of 0, the caller does not want it.
 	body := cmp.Or[io.Reader](res.Body.Stream, bytes.NewReader(res.Body.Bytes))
 	if limit == 0 {
 		_, _ = io.CopyN(io.Discard, body, maxDrainSize) // an error only means that the connection is not reused
 		return result, nil
 	}
 
+	// Read one byte more than the limit, to notice a body that is too long.
 	content, err := io.ReadAll(io.LimitReader(body, int64(limit)+1))
 	if err == nil && len(content) <= limit {
 		result.Body = content

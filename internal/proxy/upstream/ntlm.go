@@ -71,6 +71,7 @@ type loginTable struct {
 
 // sharedEndpoint returns the endpoint of p at which the client has authenticated, or nil if there is none.
 func (t *loginTable) sharedEndpoint(client Downstream, p *Pool) *Endpoint {
+	// beginRequest calls OnClose for each login, so a connection without that callback has none and needs no lock.
 	if client.Request == nil || !client.Request.Conn.HasOnClose() {
 		return nil
 	}
@@ -92,7 +93,8 @@ func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	// Without an open client connection to tie the login to, the copy serves only this request.
+	// Tie the login to the client's connection. If there is none or it has closed, the copy serves only this request: it
+	// is retired at once, so its connections close when the request ends.
 	if client.Request == nil || !client.Request.Conn.OnClose(t.forgetConn) {
 		singleUse := p.newEndpoint(shared.backendKey)
 		singleUse.beginRequest()
@@ -100,6 +102,7 @@ func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) 
 		return singleUse
 	}
 
+	// Reuse the user's login if it is at the same endpoint.
 	key := client.loginKey(p)
 	logins := t.byConn[client.Request.Conn]
 	index := slices.IndexFunc(logins, func(l login) bool { return l.loginKey == key })
@@ -110,7 +113,7 @@ func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) 
 
 	// Evict this user's login at another endpoint, or else the oldest login if the list is full.
 	if index >= 0 || len(logins) == maxLoginsPerConn {
-		evict := max(index, 0)
+		evict := max(index, 0)            // index is -1 if the user has no login, and the oldest is at 0
 		go logins[evict].private.retire() // closing a TLS connection may block
 		logins = slices.Delete(logins, evict, evict+1)
 	}

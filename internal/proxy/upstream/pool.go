@@ -30,7 +30,7 @@ func (ps Pools) Get(name table.PoolName) *Pool {
 }
 
 // Next returns the pools for the next plan. It touches only the pools that changed, and updates them in place because
-// requests are still using them. Call closeGone after publishing the result, to close the pools that were removed.
+// requests are still using them. Call closeGone once new requests use the result; it closes the removed pools.
 func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
 	var removed []*Pool
 	next.PoolChanges(old, func(name table.PoolName, planned *route.Pool) {
@@ -130,6 +130,7 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 		return
 	}
 
+	// Keep the last plan of a closed pool for the requests that have already matched its route.
 	if planned == nil {
 		p.finalPlan.Store(p.planned)
 	}
@@ -153,6 +154,7 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 // setEndpointsLocked replaces the pool's endpoints. Unchanged endpoints keep their connections, and removed ones are
 // retired. The caller must hold p.mu.
 func (p *Pool) setEndpointsLocked(keys []backendKey) {
+	// Keep each endpoint whose key is still listed. Those left in unmatched are retired.
 	unmatched := map[backendKey]*Endpoint{}
 	for _, e := range *p.endpoints.Load() {
 		unmatched[e.backendKey] = e
@@ -176,6 +178,7 @@ func (p *Pool) setEndpointsLocked(keys []backendKey) {
 
 func (p *Pool) newEndpoint(key backendKey) *Endpoint {
 	u := p.Upstream
+	// An empty BackendTrust verifies the certificate against the system roots.
 	if key.verifyTLS {
 		u.Trust = new(model.BackendTrust)
 	}

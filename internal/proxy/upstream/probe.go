@@ -58,6 +58,7 @@ func (p *Pool) probeEndpoint(e *Endpoint, route *model.ObjectRef) {
 		return
 	}
 
+	// Do not blame the backend for a shutdown or a full budget, or if it has recovered or been removed in the meantime.
 	isLocalFailure := d.BaseContext.Err() != nil || errors.Is(err, connlimit.ErrBudgetExhausted)
 	if isLocalFailure || !e.needsProbe() {
 		return

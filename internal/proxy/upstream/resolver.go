@@ -44,9 +44,11 @@ func (r *Resolver) resolveBackends(
 	ctx context.Context, target resolveTarget, protocol model.Protocol,
 ) ([]backendKey, error) {
 	plan := r.Plan()
-	useSearchDomains := target.URL == ""
+	useSearchDomains := target.URL == "" // only for the name of an ExternalName Service
 	resolution := plan.Resolve(target.ExternalAddr, protocol, r.ClusterDomain, useSearchDomains)
 
+	// The name may be a host that this proxy serves: the host of the client's request, or one from an Ingress in the
+	// target's namespace. Then connect straight to the proxy's own listener, at localAddr.
 	var localAddr netip.AddrPort
 	if target.Namespace != "" {
 		localAddr = r.LocalListenAddr(target.Class, target.Port)
@@ -57,7 +59,8 @@ func (r *Resolver) resolveBackends(
 		return []backendKey{{Addr: localAddr}}, nil
 	}
 	if target.IsRequestHost && !namespaceHasHost {
-		// The proxy is shutting down. Do not fall back to DNS, which would let a client choose the server.
+		// The proxy is not listening, as during a shutdown. Do not fall back to DNS, which would let a client choose the
+		// server.
 		return nil, fmt.Errorf("connect to %s: %w", target.ExternalAddr, errNoAddress)
 	}
 
@@ -66,6 +69,7 @@ func (r *Resolver) resolveBackends(
 		return nil, err
 	}
 
+	// If an address belongs to the proxies, use the local listener instead. Skip minato's own internal ports.
 	var backends []backendKey
 	for _, addr := range addrs {
 		if localAddr.IsValid() && r.IsProxyAddr(target.Class, addr) {

@@ -42,6 +42,7 @@ func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Re
 
 		attemptCtx := c.startAttemptTimer(ctx)
 		err = c.sendAttempt(attemptCtx, p, e, req, res)
+		// A timed-out attempt is retried only if the route configures retries.
 		if err != nil && c.timer.hasExpired() {
 			return c.Retry != nil && isSafeToRetry(req, err), context.DeadlineExceeded
 		}
@@ -49,11 +50,13 @@ func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Re
 			return ctx.Err() == nil && isSafeToRetry(req, err), err
 		}
 
+		// The timeouts must not close an upgraded connection, such as a WebSocket.
 		if res.Tunnel != nil && c.timer != nil {
 			c.timer.Stop()
 			return false, nil
 		}
 
+		// The backend has responded. Retry if the route lists this status, and the request body can be sent again.
 		canRetry := attempts < c.maxAttempts() && c.Retry != nil && req.Body.Stream == nil
 		if canRetry && slices.Contains(c.Retry.Codes, res.Status) {
 			discardResponse(res)
@@ -69,12 +72,15 @@ func (c *Call) roundTripAsNginx(ctx context.Context, p *Pool, req *message.Reque
 	policy := c.Retry
 	start := time.Now()
 	idempotent := req.Method != http.MethodPost && req.Method != http.MethodPatch && req.Method != "LOCK"
+	// As in nginx, a request that has reached a backend is sent again only if it is idempotent, unless the policy allows
+	// any method. Its body must still be available.
 	replayable := req.Body.IsBuffered() && (policy.AnyMethod || idempotent)
 
 	var attempts int
 	return c.tryBackends(p, func(e *Endpoint) (retry bool, err error) {
 		attempts++
 		err = c.sendAttempt(ctx, p, e, req, res)
+		// Without attempts or time left, this result is final.
 		if attempts == c.maxAttempts() || ctx.Err() != nil {
 			return false, err
 		}
@@ -135,7 +141,8 @@ func (c *Call) startAttemptTimer(ctx context.Context) context.Context {
 	return timer
 }
 
-// attemptTimer is a context whose deadline can be removed by calling Stop, as a WebSocket requires.
+// attemptTimer is the context of one attempt, which is canceled at its deadline. Unlike with context.WithDeadline, Stop
+// can remove the deadline, which a WebSocket needs.
 type attemptTimer struct {
 	context.Context
 	*time.Timer

@@ -44,6 +44,7 @@ func newTLSConfig(u model.Upstream, protocols ...string) *tls.Config {
 		}
 	}
 
+	// With u.Trust, as from a BackendTLSPolicy, verify the certificate. The CAs are parsed at the first handshake.
 	if u.Trust != nil {
 		roots := sync.OnceValue(func() *x509.CertPool {
 			if len(u.Trust.CAs) == 0 {
@@ -76,6 +77,7 @@ func applyAnnotations(config *tls.Config, settings model.BackendTLS) {
 // crypto/tls is not enough, because it can only match the name that was sent as SNI.
 func verifyTLSPolicy(chain []*x509.Certificate, roots *x509.CertPool, u model.Upstream) error {
 	leaf := chain[0]
+	// leafIsListed means that the backend presents one of the trusted CA certificates as its own.
 	leafIsListed := slices.ContainsFunc(u.Trust.CAs, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
 	hasSAN := len(leaf.DNSNames)+len(leaf.IPAddresses)+len(leaf.URIs) > 0
 	switch {
@@ -96,6 +98,7 @@ func verifyTLSPolicy(chain []*x509.Certificate, roots *x509.CertPool, u model.Up
 		return err
 	}
 
+	// The chain is valid. Check the policy's subjectAltNames if it has any, and otherwise the server name.
 	if len(u.Trust.Hostnames)+len(u.Trust.URIs) == 0 {
 		return leaf.VerifyHostname(u.ServerName)
 	}

@@ -67,7 +67,7 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 
 	attempt := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
-		t.Attempts = t.firstAttempt[:0]
+		t.Attempts = t.firstAttempt[:0] // saves an allocation
 	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached {
 		// The previous attempt got a response, which an error page now replaces.
 		last.TotalDuration = attempt.StartTime.Sub(last.StartTime)
@@ -75,6 +75,7 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 	}
 
 	retry, err = send(e)
+	// traceConnection has set connectedAt if this attempt opened a new connection. Clear it for the next attempt.
 	connectedAt := t.connectedAt.Swap(nil)
 	if connectedAt != nil {
 		attempt.ConnectDuration = max(0, connectedAt.Sub(attempt.StartTime))
