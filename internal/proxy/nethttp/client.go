@@ -113,6 +113,8 @@ func (c *Client) sendOnce(ctx context.Context, transport http.RoundTripper, req 
 		Header: appendHeader(res.Header, httpRes.Header),
 		Body:   message.Body{Length: httpRes.ContentLength, Stream: &responseBody{response: httpRes}},
 	}
+	// After a 101 response, net/http returns the upgraded connection as the body. Use it only if the client has asked for
+	// this upgrade.
 	if httpRes.StatusCode == http.StatusSwitchingProtocols {
 		switched, ok := httpRes.Body.(io.ReadWriter)
 		if !ok || !res.AcceptUpgrade(req) {
@@ -138,7 +140,7 @@ type callState struct {
 	mu               sync.Mutex
 	interimWriter    message.InterimWriter // nil once the final response has arrived
 	interimCount     int                   // number of 1xx responses received
-	interimDone      chan struct{}         // closed once they are forwarded to the client; nil if there were none
+	interimDone      chan struct{}         // closed once all 1xx responses are forwarded; nil if there were none
 	conn             net.Conn
 	pausedConn       *wire.BackendConn // connection whose read timeout is paused during the upload
 	bodyWasRead      bool
@@ -177,6 +179,7 @@ func (c *callState) newHTTPRequest(ctx context.Context, baseURL string, req *mes
 	}
 
 	markReplayable(out.Header, req.IsReplayable())
+	// The body is a stream from the client, a stored body, or bytes in memory. GetBody lets net/http resend the last two.
 	if c.body != nil {
 		out.Body = c
 	} else if stored, ok := req.Body.Stream.(message.BufferedStream); ok {
@@ -196,6 +199,7 @@ func (c *callState) onGotConn(got httptrace.GotConnInfo) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	// net/http calls this again if it retries on another connection, so undo the pause on the previous one.
 	c.resumeReadTimeout()
 	c.conn = got.Conn
 
@@ -236,6 +240,7 @@ func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error 
 	fields := appendHeader(nil, http.Header(h))
 	fields.DelHopByHop()
 
+	// Each goroutine waits for the previous one, which keeps the responses in order.
 	writer := c.interimWriter
 	previous := c.interimDone
 	done := make(chan struct{})
@@ -304,8 +309,8 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Ready has to guess, because net/http does not expose its buffer. The first bytes of a body with a known length
-// usually arrive with the header.
+// Ready reports whether a Read would probably not block. It has to guess, because net/http does not expose its buffer.
+// The first bytes of a body with a known length usually arrive with the header.
 func (b *responseBody) Ready() bool {
 	return (b.response.ContentLength >= 0 && !b.readStarted) || b.bytesRead == b.response.ContentLength
 }

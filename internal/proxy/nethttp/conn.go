@@ -23,6 +23,8 @@ type framedConn struct {
 	rejections     *message.RejectionCounter
 }
 
+// Read returns the bytes that the scanner accepts. After ambiguous framing, it returns the bytes before the fault, and
+// from then on ErrAmbiguousFraming. It reads again if the scanner has removed all bytes as empty lines.
 func (c *framedConn) Read(p []byte) (int, error) {
 	for !c.rejected.Load() {
 		if c.closed.Load() {

@@ -41,7 +41,8 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	rejections *message.RejectionCounter) {
 	growStack()
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
-		// Free the body's buffer, which no budget covers while the end of the response waits for the client.
+		// Close the request body early to free its buffer. Otherwise the buffer would stay allocated, outside any budget,
+		// while the end of the response waits for a slow client.
 		defer r.Body.Close()
 	}
 
@@ -66,6 +67,7 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 		x.request.Query = "?" + r.URL.RawQuery
 	}
 
+	// framed is set only for HTTP/1. Tell it that the next response comes from the handler, and is not a rejection.
 	if x.client.framed != nil {
 		x.client.framed.reachedHandler.Store(true)
 	}
@@ -90,6 +92,7 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	}
 
 	h.Serve(r.Context(), &x.request, x)
+	// Without a complete response, abort the connection or stream. net/http does that on this panic.
 	if !x.responseSent {
 		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
 			_ = x.controller.SetReadDeadline(wire.ExpiredDeadline())
@@ -98,7 +101,7 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	}
 
 	if r.ProtoMajor >= 2 {
-		clear(r.Header) // the last bytes of the response may still wait for the client
+		clear(r.Header) // free the header now, because the end of the response may wait for a slow client
 	}
 
 	*x = exchange{}
@@ -175,6 +178,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 		return // reading the body may write "100 Continue" now, and net/http does not synchronize the two
 	}
 
+	// net/http uses the same header map for all responses. Save its content, and restore it after the 1xx response.
 	header := x.w.Header()
 	finalHeader := maps.Clone(header) // contains "Connection: close" during shutdown
 	clear(header)
@@ -194,7 +198,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 	maps.Copy(header, finalHeader)
 }
 
-// Respond implements message.Responder.
+// Respond implements message.Responder. It sends the response, and returns the number of body bytes sent.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 	if x.watchdog.hasReset() { // in HTTP/3, the response would follow a partly written 1xx response
 		return 0, os.ErrDeadlineExceeded
@@ -244,6 +248,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		time.Sleep(wire.SlowPathDelay)
 	}
 
+	// If the filter chain asks for it, wait here for the last bytes, which net/http would send after the handler returns.
 	if r.Flush && sent > 0 && err == nil {
 		err = x.flushFinal()
 	}
@@ -324,8 +329,8 @@ func (x *exchange) ensureWatchdog() {
 	}
 }
 
-// flushFinal flushes the end of a response. It applies a timeout only where the server's own final flush would have
-// one: HTTP/3 does, and net/http does not.
+// flushFinal flushes the end of a response. With HTTP/3 the flush has a timeout, and with net/http it has none. That
+// matches the final flush that each server would otherwise do itself.
 func (x *exchange) flushFinal() error {
 	if x.request.Protocol == "HTTP/3.0" {
 		return x.flush()
@@ -363,6 +368,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 		return err
 	}
 
+	// net/http may already have read the client's first bytes of the new protocol.
 	alreadyRead, _ := rw.Peek(rw.Reader.Buffered())
 	clientSide := wire.WithPrefix(c, bytes.Clone(alreadyRead))
 	wire.CopyBidirectional(x.client.framed.ctx, clientSide, r.Tunnel, x.ioTimeout)

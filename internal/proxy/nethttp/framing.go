@@ -42,6 +42,7 @@ func (f *framingScanner) scan(p []byte) (int, error) {
 	for i := 0; i < len(p); {
 		switch f.state {
 		case stateBeforeRequest:
+			// Cut empty lines out of p. The first other byte starts a request, with a fresh state.
 			rest := bytes.TrimLeft(p[i:], "\r\n")
 			kept := copy(p[i:], rest)
 			p = p[:i+kept]
@@ -49,6 +50,7 @@ func (f *framingScanner) scan(p []byte) (int, error) {
 				*f = framingScanner{state: stateRequestLine, line: f.line}
 			}
 		case stateBody, stateChunkData:
+			// Skip over the content without looking at it.
 			n := min(f.remaining, int64(len(p)-i))
 			i += int(n)
 			f.remaining -= n
@@ -61,6 +63,7 @@ func (f *framingScanner) scan(p []byte) (int, error) {
 				f.state = stateChunkEnd
 			}
 		default:
+			// All other states read a line. Keep an incomplete line until a later read completes it.
 			n := bytes.IndexByte(p[i:], '\n')
 			if n < 0 {
 				f.line = append(f.line, p[i:]...)
@@ -78,6 +81,7 @@ func (f *framingScanner) scan(p []byte) (int, error) {
 				return i, message.ErrAmbiguousFraming
 			}
 
+			// Reuse the line buffer, unless it has grown large.
 			f.line = f.line[:0]
 			if cap(f.line) > 1<<10 {
 				f.line = nil
@@ -101,7 +105,7 @@ func (f *framingScanner) scanLine(line []byte) bool {
 			return true
 		}
 		return f.scanHeaderLine(text)
-	case stateChunkSize:
+	case stateChunkSize: // a hexadecimal size and optional ";extensions"; size 0 marks the last chunk
 		size, _, _ := bytes.Cut(text, []byte(";"))
 		n, ok := message.ParseNumber(string(bytes.TrimRight(size, " \t")), 16)
 		f.remaining = n
@@ -110,7 +114,7 @@ func (f *framingScanner) scanLine(line []byte) bool {
 			f.state = stateTrailerLine
 		}
 		return ok && crlf && bytes.IndexByte(text, '\r') < 0
-	case stateChunkEnd:
+	case stateChunkEnd: // only a CRLF may follow the chunk's data
 		f.state = stateChunkSize
 		return crlf && len(text) == 0
 	case stateTrailerLine:

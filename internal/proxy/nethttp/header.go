@@ -32,6 +32,7 @@ func copyHeader(dst http.Header, src message.Header) {
 		return text.String()[text.Len()-len(s):]
 	}
 
+	// All single-value slices share this array. Their capacity is 1, so that an append cannot overwrite a neighbor.
 	values := make([]string, len(src))
 	for i, f := range src {
 		if message.IsFramingHeader(f.Name) {
@@ -49,8 +50,8 @@ func copyHeader(dst http.Header, src message.Header) {
 }
 
 // markReplayable controls whether http.Transport resends a PUT or POST after a reused connection fails. The Transport
-// does so if an idempotency header is present under its canonical name, even without a value. Any client can send such
-// a header, so it is lower-cased in requests that are not replayable.
+// resends it if an idempotency header is present under its canonical name, even without a value. So a replayable
+// request gets an empty header. In any other request, a header from the client is hidden by lower-casing its name.
 func markReplayable(h http.Header, replayable bool) {
 	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
 		values, present := h[name]

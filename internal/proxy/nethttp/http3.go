@@ -77,6 +77,7 @@ func (h *HTTP3Server) Serve(abortCtx, drainCtx context.Context, socket net.Packe
 		// Verify addresses as TCP does. A spoofed address must not pass source range checks, or use up the connection limit
 		// of its real owner.
 		VerifySourceAddress: func(net.Addr) bool { return true },
+		// ConnContext runs before each handshake. It admits the client, and stores its state for serveConn.
 		ConnContext: func(ctx context.Context, info *quic.ClientInfo) (_ context.Context, err error) {
 			if err := drainCtx.Err(); err != nil {
 				return nil, err
@@ -154,6 +155,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	c.info = c.DescribeConn(conn.ConnectionState().TLS)
 	defer c.info.MarkClosed()
 
+	// On return, close the connection first. That ends the goroutines below, which running then waits for.
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer closeQUICConn(conn)
@@ -162,8 +164,8 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	defer startDraining()
 	c.startDraining = startDraining
 
-	// The route is not known until the header is read. All pending headers are therefore charged to one namespace, which
-	// leaves a quarter of the budget for TCP.
+	// The route of a request is not known until its header is read. So all such requests are charged to one made-up
+	// namespace. One namespace cannot use the whole budget, which leaves a quarter of it for TCP.
 	holder := connlimit.Holder{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
 	server := &http3.Server{
 		MaxHeaderBytes:    message.MaxRequestHeaderBytes,
@@ -180,6 +182,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 		return
 	}
 
+	// Serve the unidirectional streams, which carry HTTP/3's control and header compression data.
 	running.Go(func() {
 		for {
 			s, err := conn.AcceptUniStream(c.abortCtx)
@@ -190,6 +193,8 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 		}
 	})
 
+	// Serve the request streams. Each one first reserves memory for its header, and is rejected if there is none or the
+	// connection is draining.
 	running.Go(func() {
 		for {
 			s, err := conn.AcceptStream(c.abortCtx)
@@ -208,6 +213,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 			c.headerClaims.Store(s.StreamID(), &claim)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
+				// serveRequest releases the claim. If it is still held, the request never reached the handler.
 				if c.releaseHeaderClaim(s.StreamID()) {
 					h.countUnhandledStream(s)
 				}
@@ -217,9 +223,11 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 		}
 	})
 
+	// Wait until the connection is idle or must drain. Then reject new requests, and let the last responses arrive.
 	c.awaitIdle(drainCtx)
 	if drainCtx.Err() == nil && c.IdleTimeout > maxQuietChecks*quietInterval {
-		// The last response arrived long ago, so close at once. A client whose request is rejected would switch to TCP.
+		// The last response arrived long ago, so close at once. Draining would reject new requests, which makes clients
+		// switch to TCP.
 		return
 	}
 
@@ -255,6 +263,7 @@ func (c *quicConn) awaitIdle(drainCtx context.Context) {
 		case <-time.After(remaining):
 		}
 
+		// The timer has fired. Wait again if a request is running, or if one has ended since the timer started.
 		if c.activeStreams.Load() > 0 {
 			remaining = c.IdleTimeout
 			continue
@@ -267,9 +276,8 @@ func (c *quicConn) awaitIdle(drainCtx context.Context) {
 	}
 }
 
-// A draining connection closes once it has sent no packet for quietInterval. QUIC does not report that a response has
-// arrived, but it would retransmit a lost packet. If a client keeps the connection sending, it closes after
-// maxQuietChecks intervals.
+// QUIC does not report that a response has arrived, but it retransmits lost packets. So a draining connection closes
+// once it has sent no packet for quietInterval. If it never stops sending, it closes after maxQuietChecks intervals.
 const (
 	quietInterval  = time.Second
 	maxQuietChecks = 5
@@ -286,8 +294,8 @@ func (c *quicConn) awaitQuiet() {
 
 		switch {
 		case wasBusy || c.activeStreams.Load() > 0:
-			checks = -1 // start counting again
-		case packetsBefore == c.conn.ConnectionStats().PacketsSent:
+			checks = -1 // a request was running, so the loop starts again at 0
+		case packetsBefore == c.conn.ConnectionStats().PacketsSent: // nothing was retransmitted
 			return
 		}
 	}
@@ -315,13 +323,14 @@ func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.R
 	c.releaseHeaderClaim(stream)
 	serveHTTP(h.Handler, w, r, h.IOTimeout, h.Rejections)
 
-	// Honor "Connection: close" only on the sole stream. Another stream may last for hours, and all new requests would be
-	// rejected for that long.
+	// Honor "Connection: close" only if this is the connection's only stream. Another stream may last for hours, and the
+	// draining connection would reject all new requests for that long.
 	if w.Header().Get("Connection") == "close" && c.activeStreams.Load() == 1 {
 		c.startDraining()
 	}
 
-	// Data still in quic-go's buffer gets the same time as a write; see writeWatchdog.
+	// Limit how long quic-go may take to send the data that it still buffers. Streams take turns, so allow one more
+	// timeout for each other stream that is writing.
 	flushTimeout := time.Duration(1+c.activeWriters.Load()) * h.IOTimeout
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(flushTimeout))
 }
@@ -333,6 +342,7 @@ func detectEmptyBody(w http.ResponseWriter, r *http.Request, timeout time.Durati
 		return
 	}
 
+	// Try to read one byte. If there is one, put it back in front of the body.
 	control := http.NewResponseController(w)
 	first := make([]byte, 1)
 	_ = control.SetReadDeadline(time.Now().Add(timeout)) // the read reports any error

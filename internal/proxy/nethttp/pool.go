@@ -15,8 +15,9 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// connPool holds the HTTP/2 connections to one backend. It replaces net/http's pool, which puts 100 requests on a new
-// connection before it knows the backend's stream limit, and keeps using a connection whose packets are being dropped.
+// connPool holds the HTTP/2 connections to one backend. It replaces the pool of net/http, which has two flaws. That
+// pool puts 100 requests on a new connection before it knows the backend's stream limit. It also keeps using a
+// connection whose packets are being dropped.
 type connPool struct {
 	dial            message.DialFunc
 	idleTimeout     time.Duration
@@ -33,7 +34,7 @@ type pooledConn struct {
 	activeRequests   uint32
 	startingRequests atomic.Int32 // requests that have no stream yet, and so are not counted by ClientConn
 	gotResponse      bool         // a response has arrived, so the backend's stream limit is known
-	exclusive        bool         // not shared until the next response; closed after its last request
+	exclusive        bool         // takes no new requests; closed when idle, unless a response arrives
 }
 
 // freeStreams returns a lower bound on how many more requests the connection can take. The caller holds the pool's
@@ -90,6 +91,7 @@ func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	l.conn = conn
+	// The request counts as starting until its headers are written, or until RoundTrip has returned.
 	trace := httptrace.ContextClientTrace(r.Context())
 	trace.WroteHeaders = l.markStarted
 	trace.GotConn(httptrace.GotConnInfo{Conn: conn.socket}) // unlike a Transport, a ClientConn does not call it
@@ -104,6 +106,7 @@ func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
+	// Wrap the body in the lease, so that closing the body releases the connection.
 	l.pool.recordResponse(conn)
 	l.ReadCloser = response.Body
 	response.Body = l
@@ -152,6 +155,7 @@ func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendCon
 	result := make(chan error)
 	cancelled := ctx.Done()
 	detachedCtx := context.WithoutCancel(ctx)
+	// Dial in the background. Pass the result to the request if it still waits, and otherwise to the pool.
 	go func() {
 		defer p.hasDetachedDial.Store(false)
 		var err error
@@ -173,7 +177,7 @@ func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendCon
 	}
 }
 
-// addConn starts HTTP/2 on top, and keeps c in the pool until it closes.
+// addConn starts HTTP/2 on conn, and keeps c in the pool until it closes.
 func (p *connPool) addConn(conn net.Conn, c *pooledConn) (_ *pooledConn, err error) {
 	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may still be unread
 	c.ClientConn, err = newHTTP2Conn(conn, p.idleTimeout)
@@ -181,6 +185,7 @@ func (p *connPool) addConn(conn net.Conn, c *pooledConn) (_ *pooledConn, err err
 		return nil, message.DialError{Err: err}
 	}
 
+	// The request that has dialed the connection, if any, has no stream yet.
 	c.startingRequests.Store(int32(c.activeRequests))
 
 	p.mu.Lock()
@@ -206,6 +211,7 @@ func (p *connPool) reserveSharedConn(exclusive bool) *pooledConn {
 	defer p.mu.Unlock()
 
 	for _, c := range p.conns {
+		// Until its first response, a connection's stream limit is unknown, so assume the limit seen last.
 		mayShare := !c.exclusive && (c.gotResponse || c.activeRequests < p.maxStreams.Load())
 		if mayShare && c.freeStreams() > 0 {
 			c.activeRequests++
@@ -236,12 +242,13 @@ func (p *connPool) updateMaxStreams(c *pooledConn) {
 	p.maxStreams.Store(uint32(limit))
 }
 
-// releaseConn ends one request on c, and closes c if it is no longer needed. If c has stalled, it also closes the idle
-// connections.
+// releaseConn ends one request on c, and closes c if it is no longer needed. stalled means that the connection has
+// stopped making progress. The idle connections are then closed too.
 func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	p.mu.Lock()
 	c.activeRequests--
 	unneeded := c.activeRequests == 0 && (c.Available() == 0 || p.isSpare(c)) // Available is 0 after a GOAWAY
+	// keep new requests off a connection that is going to close
 	c.exclusive = c.exclusive || stalled || unneeded
 	shouldClose := c.exclusive && c.activeRequests == 0
 	p.mu.Unlock()
@@ -249,13 +256,13 @@ func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	if shouldClose {
 		c.Close()
 	}
-	if stalled { // otherwise each of them would fail a request too
+	if stalled { // otherwise each idle connection would fail a request too
 		p.closeIdle()
 	}
 }
 
-// isSpare reports whether the other idle connections can already carry as many requests as an HTTP/1.1 pool keeps
-// connections for. The caller holds p.mu.
+// isSpare reports whether c can be closed because the other idle connections have enough capacity. Enough is
+// message.MaxIdleConns requests, the same as for an HTTP/1.1 pool. The caller holds p.mu.
 func (p *connPool) isSpare(c *pooledConn) bool {
 	var idleCapacity int64
 	for _, other := range p.conns {
@@ -273,6 +280,7 @@ func (p *connPool) removeConn(closed *pooledConn) {
 	p.conns = slices.DeleteFunc(p.conns, func(c *pooledConn) bool { return c == closed })
 }
 
+// closeIdle closes the connections without requests. It first marks them as exclusive, so that no request takes one.
 func (p *connPool) closeIdle() {
 	var idle []*pooledConn
 	p.mu.Lock()

@@ -16,10 +16,12 @@ import (
 // net/http and quic-go reject malformed requests without calling a handler. This file infers those rejections for the
 // metrics, as far as they can be observed.
 
-// Write counts a response as a rejection if its request never reached the handler. Read has already counted the
-// rejections for ambiguous framing.
+// Write sends response bytes, and counts the error responses that net/http generates without calling the handler.
+// Rejections for ambiguous framing are left out, because Read has already counted them.
 func (c *framedConn) Write(p []byte) (int, error) {
+	// Setting the flag here makes sure that only the first write of a response is examined.
 	if !c.reachedHandler.Swap(true) && !c.rejected.Load() {
+		// After "HTTP/1." come the minor version, a space and the three digits of the status.
 		if rest, ok := bytes.CutPrefix(p, []byte("HTTP/1.")); ok && len(rest) >= len("1 400") {
 			status, _ := strconv.Atoi(string(rest[2:5]))
 			c.rejections.Inc(message.RejectReasonForStatus(status))

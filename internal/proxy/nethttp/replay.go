@@ -16,10 +16,11 @@ const maxReplayBytes = message.BackendWindowSize
 type replayBuffer struct {
 	message.Stream
 
-	mu          sync.Mutex
-	changed     sync.Cond
-	buf         []byte
-	readErr     error // error or io.EOF that follows buf
+	mu      sync.Mutex
+	changed sync.Cond
+	buf     []byte
+	readErr error // error or io.EOF that follows buf
+	// a call of readMore is running
 	filling     bool
 	lastAttempt bool // there will be no further attempt
 }
@@ -68,12 +69,14 @@ type replayReader struct {
 // and reads from the client directly.
 func (r *replayReader) Read(p []byte) (n int, err error) {
 	r.mu.Lock()
+	// Loop while this attempt has read the whole buffer, and the client has more to send.
 	for !r.closed && r.offset == len(r.buf) && r.readErr == nil {
 		if r.filling {
 			r.changed.Wait()
 			continue
 		}
 
+		// If no retry will come, or the body is too large to keep, stop buffering.
 		if r.lastAttempt || len(r.buf) > maxReplayBytes {
 			r.lastAttempt = true
 			r.buf = nil
@@ -97,6 +100,7 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 
+	// Serve from the buffer. The client's error or EOF is returned together with the last byte.
 	n = copy(p, r.buf[r.offset:])
 	r.offset += n
 	if r.offset < len(r.buf) {
@@ -122,6 +126,7 @@ func (r *replayReader) freeBufferIfDone() {
 	}
 }
 
+// Close ends this attempt's reading. It closes the client's body only if there will be no further attempt.
 func (r *replayReader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

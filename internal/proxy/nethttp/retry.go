@@ -17,7 +17,9 @@ const (
 // sendUntilProcessed sends a request over HTTP/2, and retries it for as long as the backend refuses it unprocessed, up
 // to maxAttempts times.
 func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, res *message.Response) error {
-	replay, _ := req.Body.Stream.(*replayBuffer) // left by earlier attempts at another backend
+	// A streamed body goes through a replay buffer, so that it can be sent again. An earlier attempt at another backend
+	// may already have created that buffer.
+	replay, _ := req.Body.Stream.(*replayBuffer)
 	if replay == nil && !req.Body.IsBuffered() {
 		replay = newReplayBuffer(req.Body.Stream)
 		req.Body.Stream = replay
@@ -30,6 +32,7 @@ func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, r
 			return err
 		}
 	}
+	// Nothing was processed, so report a DialError, which allows a retry at another backend.
 	return message.DialError{Err: message.ErrUnprocessed}
 }
 

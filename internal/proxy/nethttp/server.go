@@ -89,6 +89,8 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 	return s
 }
 
+// trackState is the ConnState hook of the http.Server. It resets the per-request flag of an idle connection, and
+// forgets a connection that was closed or hijacked.
 func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	if framed, ok := c.(*framedConn); ok && state == http.StateIdle {
 		framed.reachedHandler.Store(false)

@@ -16,7 +16,8 @@ import (
 // either the backend said so (RFC 9113, section 8.7), or the request was never sent.
 func isUnprocessed(err error) bool {
 	if reset, ok := errors.AsType[http2.StreamError](err); ok {
-		// An error from reading the client's body can have the same code, but it has no Cause.
+		// The backend has refused the stream. A reset from the client, seen while reading its body, can have the same code
+		// but has no Cause.
 		return reset.Code == http2.ErrCodeRefusedStream && reset.Cause != nil
 	}
 
@@ -74,7 +75,8 @@ func (c goingAwayConn) provokeError() error {
 		_ = frames.WriteGoAway(0, http2.ErrCodeNo, nil)
 	}
 
-	// The hook runs under a lock that the client needs to acknowledge the settings.
+	// Send the GOAWAY once the request is out. The hook runs under a lock that the client needs to acknowledge the
+	// settings, so it must not wait for goAway.
 	ctx := httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{WroteHeaders: func() { go goAway() }})
 
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://backend/", nil)
