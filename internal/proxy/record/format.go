@@ -22,6 +22,7 @@ func (l AccessLogger) WriteFormat(log *model.AccessLog, lookup func(name string)
 			line = append(line, part.Literal...)
 			continue
 		}
+		// As in nginx, an unset variable is logged as "-" with the default escaping, and as nothing otherwise.
 		if text, set := lookup(part.Variable); set {
 			line = appendEscaped(line, text, log.Escape)
 		} else if log.Escape == model.EscapeHex {
@@ -42,6 +43,7 @@ func appendEscaped(b []byte, text string, mode model.LogEscape) []byte {
 		case mode != model.EscapeJSON:
 			b = fmt.Appendf(b, `\x%02X`, c)
 		default:
+			// JSON has short escapes for these characters. The second string lists their letters in the same order.
 			if n := strings.IndexByte("\"\\\n\r\t\b\f", c); n >= 0 {
 				b = append(b, '\\', `"\nrtbf`[n])
 			} else {

@@ -92,8 +92,8 @@ type series struct {
 // durationBounds are the upper bounds of prometheus.DefBuckets, in seconds.
 var durationBounds = [...]float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
 
-// seriesFor returns the series stored under key, creating it on first use. The series of a deleted source is not
-// stored.
+// seriesFor returns the series stored under key, and creates it on first use. If the Ingress or route has been deleted,
+// it returns a throwaway series, so that a late request does not bring the metrics back.
 func (g *seriesGroup[K]) seriesFor(key K, source *model.ObjectRef, exists func(model.ObjectRef) bool) *series {
 	g.mu.RLock()
 	s := g.bySource[key]
@@ -213,6 +213,7 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	m.routes.collect(out, routeDescs, routeLabels)
 }
 
+// collect sends the metrics of one Ingress or route: requests by status class and by code, durations and totals.
 func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []string) {
 	for class := range s.statuses {
 		// Export 2xx to 5xx even at zero, because Prometheus's rate() misses the request that creates a series.
@@ -228,6 +229,7 @@ func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []
 
 	s.codes.collect(out, d.responses, labels)
 
+	// Prometheus buckets are cumulative. The last counter has no upper bound, and adds only to the total.
 	var count uint64
 	buckets := map[float64]uint64{}
 	for i := range s.durations {
@@ -265,6 +267,7 @@ const otherStatusCode = 600
 // inc counts one response, and appends an entry if the code is new.
 func (c *codeCounts) inc(code int) {
 	code = min(code, otherStatusCode)
+	// Walk the list. At its end, append an entry. If another goroutine appends first, continue with that entry.
 	for {
 		if c.first.Load() == nil {
 			c.first.CompareAndSwap(nil, &codeCount{code: code})

@@ -200,6 +200,8 @@ func (c *ClassMetrics) Observe(s *Sample) {
 		service: s.Service,
 		canary:  s.Canary,
 	}
+	// Limit the number of series. By default, a host that no Ingress names exactly gets none, because clients can make up
+	// any number of hosts.
 	if c.options.NoHosts {
 		key.host = ""
 	} else if !s.DefinedHost && !c.options.UndefinedHosts {
@@ -207,7 +209,7 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	}
 
 	if c.options.StatusClasses {
-		key.status -= key.status % 100
+		key.status -= key.status % 100 // 404 becomes 400, which is exported as "4xx"
 	}
 	if !slices.Contains(knownMethods, key.method) {
 		key.method = otherLabel
@@ -219,6 +221,7 @@ func (c *ClassMetrics) Observe(s *Sample) {
 
 	counts := c.countsForLabels(ingress, key)
 	counts.requests++
+	// Record the sample in each histogram. A negative value means that it is unknown.
 	for n := range nginxHistograms {
 		if value := nginxHistograms[n].value(s); value >= 0 {
 			bucket, _ := slices.BinarySearch(c.bounds[n], value)
@@ -228,8 +231,8 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	}
 }
 
-// seriesForIngress returns the series of an Ingress, creating them on first use. Series for a deleted Ingress are not
-// stored.
+// seriesForIngress returns the series of an Ingress, and creates them on first use. If the Ingress has been deleted, it
+// returns throwaway series, so that a late request does not bring the metrics back.
 func (c *ClassMetrics) seriesForIngress(source model.ObjectRef) *ingressSeries {
 	c.mu.RLock()
 	ingress := c.ingresses[source.ObjectName]
@@ -266,6 +269,7 @@ func (c *ClassMetrics) countsForLabels(ingress *ingressSeries, key labelSet) *re
 		for n := range counts.buckets {
 			counts.buckets[n] = make([]uint64, len(c.bounds[n])+1)
 		}
+		// These strings point into the request's buffer, so copy them before storing them.
 		key.method = strings.Clone(key.method)
 		key.host = strings.Clone(key.host)
 		ingress.byLabels[key] = counts
@@ -326,6 +330,7 @@ func (c *ClassMetrics) collectLabelSet(
 		out <- prometheus.MustNewConstMetric(c.requestsDesc, prometheus.CounterValue, float64(counts.requests), labels...)
 	}
 
+	// Prometheus buckets are cumulative. The last count has no upper bound, and adds only to the total.
 	for n, desc := range c.histogramDescs {
 		var total uint64
 		buckets := map[float64]uint64{}
