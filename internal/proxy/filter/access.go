@@ -20,6 +20,7 @@ func checkAccess(x *exchange) bool {
 	if access == nil {
 		return false
 	}
+	// AuthPool is set for the ExternalAuth filter of a Gateway API route, which has its own rules.
 	if x.rule.AuthPool != nil {
 		return checkAuthFilter(x, access.External.Filter)
 	}
@@ -41,8 +42,8 @@ func checkAccess(x *exchange) bool {
 	return true
 }
 
-// evaluateAccess runs the access checks in the same order as nginx: client address, basic auth, external auth. It
-// returns nil if the request is allowed.
+// evaluateAccess runs the access checks in the same order as nginx: client address, basic auth, external auth. With
+// SatisfyAny, passing one check is enough; otherwise all must pass. It returns nil if the request is allowed.
 func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 	denied := checkClientAddress(x, access)
 	if denied != nil && !access.SatisfyAny {
@@ -66,6 +67,7 @@ func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 	if access.External == nil {
 		return denied
 	}
+	// The auth server's result is final, unless both it and basic auth have refused the client.
 	externalDenied := checkExternalAuth(x, access.External)
 	basicAuthFailed := access.Basic != nil && denied != nil
 	if !basicAuthFailed || externalDenied == nil || externalDenied.status == http.StatusInternalServerError {

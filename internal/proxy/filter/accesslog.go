@@ -73,6 +73,7 @@ func (x *exchange) reportToClass(outcome record.Request, headSize int64) {
 	if x.call.Trace != nil {
 		report.attempts = x.call.Trace.Attempts
 	}
+	// Without a matching rule, an Ingress may still have the host. The server name and the log filter depend on that.
 	if !report.matchedRule() {
 		port := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS))
 		host := table.NormalizeHost(x.in.Host)
@@ -157,6 +158,7 @@ func (r *requestReport) upstreamName() string {
 	if !r.matchedRule() || (r.rule.IsDefault && r.rule.FirstPool().IsZero()) {
 		return defaultUpstream
 	}
+	// A request for an error page went to the class's default backend, or to the one that the Ingress names.
 	if r.errorPageStatus == 0 {
 		return r.rule.FirstPool().UpstreamName()
 	}
@@ -202,6 +204,7 @@ func responseHeadSize(res *message.Response) int64 {
 	reason := cmp.Or(res.Reason, http.StatusText(res.Status))
 	size := len("HTTP/1.1 200 \r\n") + len(reason)
 
+	// Add the headers that the HTTP server writes itself: Date, and the framing of the body.
 	if _, hasDate := res.Header.Lookup("Date"); !hasDate {
 		size += len("Date: \r\n") + len(http.TimeFormat)
 	}

@@ -8,6 +8,7 @@ func setAffinityCookie(x *exchange) {
 	if affinity == nil || x.source != fromBackend || x.errorPageStatus != 0 {
 		return
 	}
+	// The request went to a canary, which is exempt from sessions.
 	if affinity.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
 		return
 	}

@@ -12,8 +12,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// envoyRemoveHeader lists request headers that an auth server written for Envoy wants to keep from the backend, such
-// as one with a password.
+// envoyRemoveHeader is a response header of auth servers written for Envoy. It lists the request headers that the
+// backend must not see, such as one with a password.
 const envoyRemoveHeader = "X-Envoy-Auth-Headers-To-Remove"
 
 // authResponseOnlyHeaders describe the auth server's response itself. They are not copied to the backend request by
@@ -61,6 +61,7 @@ func fetchExternalAuth(x *exchange, auth *model.ExternalAuth) (upstream.FetchRes
 	if auth.HTTPS {
 		scheme = "https://"
 	}
+	// An empty auth.Host means that the auth-url uses the host of the client's request.
 	host := cmp.Or(auth.Host, x.variableValue("host"))
 	serverURL := scheme + host
 
@@ -75,6 +76,7 @@ func fetchExternalAuth(x *exchange, auth *model.ExternalAuth) (upstream.FetchRes
 	if auth.Cache != nil {
 		key = authCacheKey(x, serverURL, auth.Cache)
 	}
+	// Building the request and the key has expanded templates, which may have exceeded the size limit.
 	if x.expander.LimitExceeded() {
 		return upstream.FetchResult{}, errExpansionTooLong
 	}
@@ -124,6 +126,7 @@ func newAuthRequest(x *exchange, auth *model.ExternalAuth) *message.Request {
 		}
 	}
 
+	// Set the loop tokens last, so that no configured header can replace them.
 	req.Header.Del(passesHeader)
 	x.addLoopToken(&req.Header)
 	return req
@@ -140,6 +143,7 @@ func applyNginxAuthHeaders(x *exchange, auth *model.ExternalAuth, req *message.R
 		req.Host = auth.Host[:colon]
 	}
 
+	// ingress-nginx sends these two headers only if the auth-method annotation is set.
 	if auth.Method == "" {
 		req.Header.Del("X-Original-URI")
 		req.Header.Del("X-Scheme")
@@ -208,6 +212,7 @@ func (x *exchange) addJoinedAuthHeaders(names []string) {
 			field.Value = x.authHeader.JoinWith(name, "; ")
 		}
 
+		// Skip a name that was already listed earlier.
 		if field.Value != "" && !field.Is("Host") && !slices.ContainsFunc(names[:i], field.Is) {
 			x.out.Header = append(x.out.Header, field)
 		}

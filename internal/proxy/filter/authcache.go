@@ -28,6 +28,7 @@ func authCacheKey(x *exchange, serverURL string, cache *model.AuthCache) upstrea
 	appendPart(x.rule.OriginalPath)
 	appendPart(x.rule.Type.String())
 
+	// Add each variable of auth-cache-key twice: its value, and the raw client input that the value comes from.
 	for i, part := range cache.Key {
 		if part.Variable == "" {
 			continue
@@ -39,8 +40,9 @@ func authCacheKey(x *exchange, serverURL string, cache *model.AuthCache) upstrea
 	return upstream.CacheKey{Settings: cache, RequestHash: sha256.Sum256(key)}
 }
 
-// rawVariableValue returns all client input that a variable is derived from. The variable's own value may omit a
-// repeated header or a malformed cookie that the auth server still reads, so different users could get the same key.
+// rawVariableValue returns all client input that a variable is derived from, for use in the auth cache key. The
+// variable's own value is not enough: it may omit a repeated header or a malformed cookie that the auth server still
+// reads. Different users could then get the same key.
 func rawVariableValue(x *exchange, variable string) string {
 	prefix, name, _ := strings.Cut(variable, "_")
 	switch {
@@ -54,7 +56,7 @@ func rawVariableValue(x *exchange, variable string) string {
 			}
 		}
 		return strings.Join(matching, ";")
-	case variable == "remote_user" && x.variableValue(variable) == "":
+	case variable == "remote_user" && x.variableValue(variable) == "": // the header holds no basic auth user
 		return x.in.Header.Get("Authorization")
 	}
 	return ""

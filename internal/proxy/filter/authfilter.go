@@ -16,6 +16,7 @@ const maxDenialBodySize = 128 << 10
 // checkAuthFilter applies the Gateway API's ExternalAuth filter, as Envoy does. Only status 200 allows the request.
 // Any other status below 500 is relayed to the client with its headers and body.
 func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
+	// If the auth server is to see the body, read it into memory. The backend later gets the same bytes.
 	if filter.MaxBody > 0 && x.in.Body.Stream != nil {
 		body := x.newUpload(x.in.Body.Stream, x.chain.BodyReadTimeout, filter.MaxBody)
 		content, err := io.ReadAll(body)
@@ -38,6 +39,7 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 		return false
 	}
 
+	// Relay the denial. If its body was too large or broke off, send none, and so no Content-Encoding either.
 	if result.Body == nil {
 		result.Header.Del("Content-Encoding")
 	}

@@ -30,7 +30,7 @@ func checkBodySize(x *exchange) bool {
 }
 
 // prepareBody sets the body of the backend request. A small body is read into memory. A larger one is buffered if the
-// rule asks for that, and streamed otherwise.
+// rule asks for that, and streamed otherwise. It returns true if reading failed and the request was rejected.
 func prepareBody(x *exchange) bool {
 	body := x.in.Body
 	if body.Stream == nil || x.out.Body.Bytes != nil { // checkAuthFilter may already have read the body

@@ -12,10 +12,11 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// With HTTP/2, net/http sends the end of a response after the handler returns, and holds that memory for as long as the
-// client does not read. Waiting for it in the handler costs an extra frame. So only one in flushSampleRate responses
-// waits, and it reserves responseTailMemory on behalf of all the others. Package http2 always waits; there, the sampled
-// reservation covers the connection's buffers.
+// With HTTP/2, net/http sends the end of a response after the handler returns. It holds that memory for as long as the
+// client does not read. Waiting in the handler would keep the memory in the budget, but costs an extra frame.
+//
+// So only one in flushSampleRate responses waits, and it reserves responseTailMemory for each of the others too.
+// minato's own package http2 always waits. With it, the same reservation covers the connection's buffers.
 const (
 	flushSampleRate    = 32
 	responseTailMemory = 32 << 10
@@ -33,6 +34,8 @@ func acquireBudget(x *exchange) bool {
 	}
 	x.budgetChecked = true
 
+	// Add up the memory that the request needs beyond the usual reservation. On HTTP/2 and HTTP/3 (Multiplexed), a random
+	// sample of requests reserves memory for the unsent ends of all responses; see flushSampleRate.
 	var extraMemory int64
 	x.flushResponse = x.in.Conn.Multiplexed && rand.IntN(flushSampleRate) == 0
 	if x.flushResponse {
@@ -56,6 +59,7 @@ func acquireBudget(x *exchange) bool {
 		return x.rejectOverloaded()
 	}
 
+	// Tell the HTTP server that the request is now covered by the budget.
 	if pacer, isPacer := x.responder.(message.Pacer); isPacer {
 		pacer.MarkCounted()
 	}
@@ -160,6 +164,7 @@ func (w *uploadWindows) adjustUploads(x *exchange, delta int64) bool {
 	// Round up to whole stream windows. The first maxSmallBodySize bytes need no claim.
 	streams := (window.pendingBytes - maxSmallBodySize + limit.StreamBytes - 1) / limit.StreamBytes
 	needed := int(min(streams, limit.MaxStreams))
+	// One upload changes the need by at most one window, so at most one claim is acquired or released.
 	switch {
 	case needed > len(window.claims):
 		claim, ok := x.chain.Budget.AcquireMemory(x.budgetHolder(), limit.MemoryPerStream)

@@ -122,6 +122,7 @@ func New(cfg Config) *Chain {
 
 // Serve implements message.Handler. It runs the filters for one request and sends the response.
 func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.Responder) {
+	// Mark the connection as busy. This fails if it has already been closed, so that no response could be sent.
 	if !in.Conn.LimitSlot.BeginRequest() {
 		return
 	}
@@ -142,7 +143,9 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	if x.dropped {
 		return
 	}
-	if !x.overBudget { // the error response has a body, and sending that could block on the client
+	// Replace the response with a 500 if its templates were too long. Skip that if the request is over budget, because the
+	// 500 has a body, and sending it could block on the client.
+	if !x.overBudget {
 		checkExpansionLimit(x)
 	}
 

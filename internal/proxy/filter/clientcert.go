@@ -15,6 +15,7 @@ import (
 // certificates. As in nginx, this check precedes all other responses, and plain HTTP requests need no certificate.
 func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answered bool) {
 	x.clientAuth = host.ClientAuth
+	// A rejected request never reaches applyRule, so apply the class's settings to the error response here.
 	defer func() {
 		if answered {
 			x.applyProxyConfig(host.ProxyConfig)
@@ -33,6 +34,7 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 		}
 	}
 
+	// If the host restricts the certificate's subject, check it. Without a certificate, the subject is empty.
 	if x.clientAuth == nil || x.clientAuth.Subject == nil {
 		return false
 	}
@@ -45,12 +47,15 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 // isMisdirected reports whether the TLS session was negotiated with settings that do not suit the requested host, so
 // that the client has to open a new connection.
 func (x *exchange) isMisdirected(req table.Request, session *message.TLSSession, host *model.HostTLS) bool {
+	// knownSNI means that the server name from the handshake is a host with rules on this port.
 	knownSNI := x.routes.Plan.Port(req.Port).ServesHost(req.SNI)
 	sameHost := knownSNI && req.SNI == req.Host
 	if !sameHost && !canShareSession(session, knownSNI, host) {
 		return true
 	}
 
+	// If the host uses client certificates, the handshake must have asked for one for this very host. A handshake with an
+	// unknown server name is exempt from that.
 	certRequestedForHost := sameHost && session.CertRequested
 	return x.clientAuth.RequestsCertificate() && knownSNI && !certRequestedForHost
 }
@@ -66,6 +71,7 @@ func canShareSession(session *message.TLSSession, knownSNI bool, host *model.Hos
 	if !knownSNI && options.RejectUnknownSNI {
 		return false
 	}
+	// If the class restricts the cipher suites, also accept those of the host. Suites is a bit set.
 	if options.Suites != 0 {
 		options.Suites |= host.Suites
 	}

@@ -76,6 +76,7 @@ func (x *exchange) trustForwarded(header string, trusted []netip.Prefix) {
 func (x *exchange) trustForwardedFor(header string, trusted []netip.Prefix) {
 	hops := x.in.Header.Join(header)
 	for model.PrefixesContain(trusted, x.clientAddr) {
+		// Take the last entry off the list. separator is -1 if only one entry is left.
 		hops = strings.TrimRight(hops, ", \t")
 		separator := strings.LastIndexAny(hops, ", \t")
 		addr, ok := parseForwardedAddr(hops[separator+1:])

@@ -22,6 +22,7 @@ func compressBody(x *exchange) {
 	res := &x.response
 	brotliEnabled := matchesTypeAndLength(cfg.Brotli, res)
 	gzipEnabled := matchesTypeAndLength(cfg.Gzip, res)
+	// Caches must know that the response depends on Accept-Encoding, even if this client gets it uncompressed.
 	if (brotliEnabled || gzipEnabled) && !res.Header.HasToken("Vary", "Accept-Encoding") {
 		res.Header = slices.Insert(res.Header, 0, message.Field{Name: "Vary", Value: "Accept-Encoding"})
 	}
@@ -30,6 +31,7 @@ func compressBody(x *exchange) {
 		return
 	}
 
+	// As in nginx, gzip is not used for HTTP/1.0, or for the user agents that the class excludes.
 	if !gzipEnabled || x.in.Protocol == "HTTP/1.0" {
 		return
 	}
@@ -87,6 +89,7 @@ func (x *exchange) tryCompress(encoding compress.Encoding, level int) (compresse
 		body.Stream = encoded
 	}
 
+	// The length, byte ranges and strong ETag of the original body no longer apply.
 	body.Length = message.UnknownLength
 	h.Set("Content-Encoding", encoding.String())
 	h.Del("Accept-Ranges")

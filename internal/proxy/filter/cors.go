@@ -122,6 +122,7 @@ func addGatewayCORSHeaders(x *exchange, cors *model.CORS) {
 		return
 	}
 
+	// Replace "*" with the method and headers that the browser has asked for.
 	allowMethods := cors.Methods
 	if allowMethods == "*" {
 		allowMethods = x.in.Header.Get("Access-Control-Request-Method")
@@ -130,6 +131,7 @@ func addGatewayCORSHeaders(x *exchange, cors *model.CORS) {
 	if allowHeaders == "*" {
 		allowHeaders = x.in.Header.Join("Access-Control-Request-Headers")
 	}
+	// With credentials, browsers take "*" literally, so list all headers of the response instead.
 	exposeHeaders := cors.ExposeHeaders
 	if exposeHeaders == "*" && cors.Credentials {
 		var names []string

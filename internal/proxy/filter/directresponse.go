@@ -29,6 +29,7 @@ const statusNoResponse = 444
 
 // serveDirectResponse serves the redirect or static response of a rule that does not forward to a backend.
 func serveDirectResponse(x *exchange) bool {
+	// Access control normally runs after this filter, but a redirect filter applies only to admitted requests.
 	if x.policy.Redirect != nil {
 		if checkAccess(x) {
 			return true
@@ -38,7 +39,7 @@ func serveDirectResponse(x *exchange) bool {
 
 	static := x.policy.StaticResponse
 	switch {
-	case static == nil || static.AfterAccessControl:
+	case static == nil || static.AfterAccessControl: // in the second case, choosePool sends the response
 		return false
 	case static.Status == statusNoResponse:
 		return x.dropConnection(static.Status)
@@ -55,7 +56,7 @@ func serveDirectResponse(x *exchange) bool {
 	return true
 }
 
-// applyRedirect redirects to the request's own URL, with the parts replaced that the route's redirect filter sets.
+// applyRedirect redirects to the request's own URL, after replacing the parts that the route's redirect filter sets.
 func (x *exchange) applyRedirect(redirect *model.Redirect) bool {
 	host, _ := model.SplitHost(x.host)
 	location := x.rule.RedirectURL(redirect, x.scheme, host, x.port, x.path) + x.in.Query

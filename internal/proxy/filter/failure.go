@@ -18,6 +18,7 @@ func (x *exchange) handleBackendError(err error) bool {
 	// After an unexpected upgrade, the client may also assume that the protocol has changed.
 	x.response.CloseConn = errors.Is(err, message.ErrUnexpectedUpgrade)
 
+	// First handle the failures that are not the backend's fault.
 	bodyErr := x.upload.bodyError()
 	switch {
 	case bodyErr != nil && x.out.Body.Stream != nil: // the request for an error page does not use the upload
@@ -34,7 +35,7 @@ func (x *exchange) handleBackendError(err error) bool {
 	}
 
 	switch {
-	case x.errorPageStatus != 0:
+	case x.errorPageStatus != 0: // the request for an error page has failed, so keep the original status
 		return x.reject(x.errorPageStatus, "The backend has failed, and so has the default backend.")
 	case noBackend && x.usesClassDefaultBackend():
 		return x.reject(http.StatusNotFound, noRuleMessage)
@@ -70,6 +71,7 @@ func serveErrorPage(x *exchange) {
 		return
 	}
 
+	// Send a second request, to the default backend. Its response replaces the current one.
 	originalHeader := x.response.Header.Clone()
 	closeConn := x.response.CloseConn
 	x.pool = pool
@@ -118,6 +120,7 @@ func redirectOnError(x *exchange) {
 		return
 	}
 
+	// Besides the proxy's own errors, this applies to a static response without a body, such as a snippet's "return 403".
 	static := x.policy.StaticResponse
 	isEmptyStaticResponse := x.source == fromPolicy && static != nil && static.Body.String() == ""
 	if x.source != fromProxyError && !isEmptyStaticResponse {

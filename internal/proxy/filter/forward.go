@@ -56,6 +56,8 @@ func buildBackendHeader(x *exchange) bool {
 		out.Upgrade = ""
 	}
 
+	// An ingress-nginx class adds its own headers, but the target of a snippet's proxy_pass may get none of the usual
+	// ones.
 	if x.nginxClass != nil {
 		snippet := x.rule.SnippetResult
 		if snippet != nil && snippet.OmitProxyHeaders {
@@ -158,6 +160,7 @@ func forwardToBackend(x *exchange) bool {
 		return x.handleBackendError(err)
 	}
 
+	// If the upload is still running, reading the response keeps the upload from timing out.
 	body := &x.response.Body
 	if x.upload != nil && body.Stream != nil {
 		body.Stream = &duplexResponse{Stream: body.Stream, upload: x.upload}

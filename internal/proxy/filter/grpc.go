@@ -16,6 +16,7 @@ func convertErrorToGRPC(x *exchange) {
 		return
 	}
 
+	// gRPC reports errors in headers, with HTTP status 200. Logs and metrics keep the original status.
 	x.loggedStatus = x.response.Status
 	grpcMessage := strings.ReplaceAll(strings.TrimSpace(string(x.response.Body.Bytes)), "\n", ": ")
 

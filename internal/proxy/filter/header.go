@@ -39,12 +39,14 @@ func setResponseHeaders(x *exchange) {
 		addCORSHeaders(x, policy.CORS)
 	}
 
+	// Pass on the auth server's cookies. By default, error responses do not get them.
 	if x.authHeader != nil && (isSuccessOrRedirect(x.response.Status) || policy.Access.External.AlwaysSetCookie) {
 		for cookie := range x.authHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)
 		}
 	}
 
+	// Apply the custom headers last. For a Gateway, the route's filters come before those of the backend.
 	if x.gateway != nil {
 		x.modifyHeader(h, policy.ResponseHeaders)
 		if x.backendPolicy != nil {

@@ -16,6 +16,7 @@ import (
 // lookupLogVariable returns the value of an access log variable, and whether it is set. As in nginx, most variables
 // count as unset when they are empty.
 func (r *requestReport) lookupLogVariable(name string) (value string, set bool) {
+	// These variables count as set even when they are empty.
 	switch name {
 	case "proxy_alternative_upstream_name":
 		return r.canaryUpstreamName(), true
@@ -32,6 +33,7 @@ func (r *requestReport) lookupLogVariable(name string) (value string, set bool) 
 		}
 		return value, true
 	case "namespace", "ingress_name", "service_name", "service_port", "location_path":
+		// A rule without backends has no Service to name.
 		if r.matchedRule() && (len(r.rule.Backends) > 0 || !strings.HasPrefix(name, "service")) {
 			value = r.variableValue(name)
 		}
@@ -156,6 +158,7 @@ func (r *requestReport) attemptVariable(attempt *upstream.Attempt, name string) 
 	case "response_time":
 		return formatSeconds(r.responseTime(attempt))
 	case "response_length":
+		// The final attempt's body went to the client. If it had no declared length or no body, use the bytes sent.
 		isFinalAttempt := attempt.TotalDuration == upstream.NotReached
 		if isFinalAttempt && (attempt.Length == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)) {
 			return formatInt(r.outcome.BytesSent)

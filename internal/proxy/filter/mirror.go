@@ -83,8 +83,8 @@ func (c *Chain) MirrorsInFlight() int {
 	return total
 }
 
-// mirrorToServers sends copies of the request to the rule's mirrors. A copy is marked with a token and is never
-// mirrored again, because a mirror may be a host of this same proxy.
+// mirrorToServers sends copies of the request to the rule's mirrors. A mirror may be a host of this same proxy, so each
+// copy is marked with a token, and a marked request is not mirrored again. It never answers the request.
 func mirrorToServers(x *exchange) bool {
 	if !x.hasMirrors() || x.errorPageStatus != 0 {
 		return false
@@ -96,6 +96,7 @@ func mirrorToServers(x *exchange) bool {
 		return false
 	}
 
+	// The mirrors of an Ingress are given as URLs.
 	for i := range x.policy.Mirrors {
 		mirror := &x.policy.Mirrors[i]
 		if !isSampled(mirror.Weight, mirror.Total) {
@@ -109,6 +110,7 @@ func mirrorToServers(x *exchange) bool {
 		x.startMirrorRequest(mirror, pool, maxIngressMirrorRequests, copyToken)
 	}
 
+	// The mirrors of a Gateway API route are Services, which have pools in the plan.
 	for _, mirror := range x.rule.Mirrors {
 		pool := x.routes.Pools.Get(mirror.Pool)
 		if pool.Ready() && isSampled(mirror.Weight, mirror.Total) {
@@ -145,6 +147,7 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 		target = "/" + target // a variable must not be able to change the host
 	}
 
+	// The copy outlives the client's request, so it must not share that request's strings.
 	req.request = message.Request{
 		Method: strings.Clone(out.Method),
 		Host:   strings.Clone(cmp.Or(mirror.Host, out.Host)),
@@ -156,6 +159,7 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 	}
 	req.request.Header.Add(passesHeader, copyToken)
 
+	// Send the copy now if its body is complete. appendBody sends it when it is given io.EOF.
 	switch {
 	case x.expander.LimitExceeded():
 		req.discard()
@@ -166,7 +170,7 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 	case out.Body.IsBuffered():
 		content, err := io.ReadAll(out.Body.Open())
 		req.appendBody(content, cmp.Or(err, io.EOF))
-	default:
+	default: // the upload calls appendBody as the body arrives
 		x.upload.mirrors = append(x.upload.mirrors, req)
 	}
 }

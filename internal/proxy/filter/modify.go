@@ -30,6 +30,7 @@ func (x *exchange) modifyRequest(policy *model.RoutePolicy) {
 		return
 	}
 
+	// The host is a field of the request, so move a Host header that the route has set there.
 	x.modifyHeader(&x.out.Header, policy.RequestHeaders)
 	if host, ok := x.out.Header.Lookup("Host"); ok {
 		x.out.Host = host
@@ -46,6 +47,7 @@ func (x *exchange) modifyHeader(h *message.Header, changes []model.Header) {
 			continue
 		}
 
+		// To append, join the existing values and the new one into a single value.
 		if change.Add {
 			separator := ","
 			if field.Is("Cookie") {
@@ -55,6 +57,7 @@ func (x *exchange) modifyHeader(h *message.Header, changes []model.Header) {
 			field.Value = h.JoinWith(field.Name, separator)
 		}
 
+		// Replace all existing lines of the header. An empty value only removes them.
 		h.Del(field.Name)
 		if field.Value != "" {
 			*h = append(*h, field)

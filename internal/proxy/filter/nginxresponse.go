@@ -39,15 +39,15 @@ func adaptResponseAsNginx(x *exchange) {
 		if opts.Location != nil || opts.CookieDomain != nil || opts.CookiePath != nil {
 			x.rewriteResponseHeaders(opts)
 		}
-	case x.nginxClass != nil:
+	case x.nginxClass != nil: // the proxy has generated the response; nginx makes its own redirects absolute
 		if location, ok := h.Lookup("Location"); ok {
 			h.Set("Location", x.absoluteURL(location))
 		}
 	}
 }
 
-// absoluteURL prepends the scheme and host to a location that is only a path. nginx omits the port that the client
-// used, but the port has to stay if the proxy is not on the default ports.
+// absoluteURL prepends the scheme and host to a location that is only a path, unless the rule wants relative redirects.
+// For an ingress-nginx class on ports 80 and 443, it drops the port from the host, as nginx does.
 func (x *exchange) absoluteURL(location string) string {
 	if !strings.HasPrefix(location, "/") || x.policy.ProxyOptions.RelativeRedirects || x.in.Host == "" {
 		return location
@@ -81,6 +81,7 @@ func (x *exchange) rewriteResponseHeaders(opts *model.ProxyOptions) {
 // rewriteRefresh applies a replacement to the URL in the value of a Refresh header, such as "5; url=/login".
 func (x *exchange) rewriteRefresh(r *model.Replacement, value string) string {
 	const key = "url="
+	// Find the first "url=", in any case. urlStart is the position right after it.
 	for urlStart := len(key); urlStart <= len(value); urlStart++ {
 		if strings.EqualFold(value[urlStart-len(key):urlStart], key) {
 			location, _ := x.applyReplacement(r, value[urlStart:])
@@ -141,6 +142,7 @@ func (x *exchange) replaceCookieDomain(r *model.Replacement, value string) (stri
 func (x *exchange) rewriteSetCookie(opts *model.ProxyOptions, cookie string) string {
 	parts := strings.Split(cookie, ";")
 	var changed bool
+	// The first part is the cookie's own name=value, and the others are its attributes.
 	for i, part := range parts {
 		name, value, hasValue := strings.Cut(part, "=")
 		name = strings.TrimSpace(name)
@@ -148,9 +150,9 @@ func (x *exchange) rewriteSetCookie(opts *model.ProxyOptions, cookie string) str
 
 		var replaced bool
 		switch {
-		case !hasValue && i == 0:
+		case !hasValue && i == 0: // malformed, so leave it alone
 			return cookie
-		case !hasValue:
+		case !hasValue: // a flag, such as Secure
 			parts[i] = name
 			continue
 		case i > 0 && strings.EqualFold(name, "Domain"):

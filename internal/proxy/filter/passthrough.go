@@ -37,6 +37,7 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 		return
 	}
 
+	// An Ingress has a single backend for passthrough. A Gateway route chooses among its backends by weight.
 	poolName := rule.FirstPool()
 	opts := upstream.StreamOptions{TLSTerminated: terminated, Postgres: conn.Postgres}
 	if x.gateway != nil {
@@ -63,6 +64,6 @@ func (c *Chain) PassThrough(ctx context.Context, client net.Conn, conn *message.
 	}
 	defer backendConn.Close()
 
-	x.respondWith(http.StatusOK)
+	x.respondWith(http.StatusOK) // only for the log and the metrics; nothing is sent
 	wire.CopyBidirectional(ctx, client, backendConn, c.BodyReadTimeout)
 }

@@ -11,7 +11,7 @@ import (
 // choosePool selects the backend pool for the request, by session affinity or by weight. If that pool has no ready
 // endpoint, it falls back to the rule's default backend or responds with an error.
 func choosePool(x *exchange) bool {
-	if static := x.policy.StaticResponse; static != nil { // see model.StaticResponse.AfterAccessControl
+	if static := x.policy.StaticResponse; static != nil { // a 404 that is sent only after access control has passed
 		return x.reject(static.Status, noRuleMessage)
 	}
 
@@ -29,6 +29,7 @@ func choosePool(x *exchange) bool {
 		return x.reject(status, "The rule for this address has no valid backend, or it is closed.")
 	}
 
+	// A backend can have filters of its own, which may answer the request.
 	x.backendPolicy = backend.Policy
 	if backend.Policy != nil {
 		if x.respondToPreflight(backend.Policy.CORS) {
@@ -39,6 +40,7 @@ func choosePool(x *exchange) bool {
 		}
 	}
 
+	// Use the backend's fallback pool, if it has one, while its own pool is not ready.
 	pools := x.routes.Pools
 	poolName := backend.ReadyPool(func(name table.PoolName) bool { return pools.Get(name).Ready() })
 	x.pool = pools.Get(poolName)
@@ -46,7 +48,8 @@ func choosePool(x *exchange) bool {
 		return x.handleEmptyPool()
 	}
 
-	hasOwnHashKey := backend.Policy != nil && len(backend.Policy.HashBy) > 0 // as a canary may have
+	// A backend such as a canary may have its own hash key. That key does not apply to its fallback pool.
+	hasOwnHashKey := backend.Policy != nil && len(backend.Policy.HashBy) > 0
 	if hasOwnHashKey && x.pool == pools.Get(backend.Pool) {
 		x.call.UseHashKey = true
 		x.call.HashKey = x.expandTemplate(backend.Policy.HashBy)
@@ -82,7 +85,8 @@ func (x *exchange) handleEmptyPool() (answered bool) {
 		return false
 	}
 
-	// Mirrors still get the request, so it fails later. Without mirrors, there is no need to wait for the body.
+	// Mirrors must still get the request, so let it continue and fail when it is forwarded. Without mirrors, fail now and
+	// do not wait for the body.
 	if x.pool != nil && x.hasMirrors() {
 		return false
 	}
@@ -96,6 +100,7 @@ func (x *exchange) sessionBackend() *table.Backend {
 		return nil
 	}
 
+	// The first backend is the main one, and any other is a canary, which may be exempt from sessions.
 	backends := x.rule.Backends
 	if x.policy.Affinity.IgnoreInCanary && len(backends) > 1 {
 		backends = backends[:1]

@@ -12,8 +12,8 @@ import (
 
 // This file applies a model.ProxyConfig, which comes from the ConfigMap of an ingress-nginx class or from parameters.
 
-// applyProxyConfig selects the configuration for the request, which may be nil, and reads the forwarding headers that
-// it trusts. If minato has its own list of trusted proxies, that list takes precedence.
+// applyProxyConfig selects cfg, which may be nil, as the configuration for the request. It also updates the request's
+// origin from the forwarding headers that cfg trusts, unless minato has its own list of trusted proxies.
 func (x *exchange) applyProxyConfig(cfg *model.ProxyConfig) {
 	x.proxyConfig = cfg
 	x.nginxClass = nil
@@ -41,6 +41,7 @@ func (x *exchange) applyProxyConfig(cfg *model.ProxyConfig) {
 func (x *exchange) trustForwardedAsNginx(cfg *model.ProxyConfig) {
 	proxies := &cfg.TrustedProxies
 	conn := x.in.Conn
+	// With a trusted PROXY protocol header, LocalPort is the port on which the load balancer was reached.
 	if proxies.ProxyProtocol && conn.TrustsProxyHeader != nil {
 		x.port = strconv.Itoa(int(conn.LocalPort))
 		// ingress-nginx sends no Strict-Transport-Security if the load balancer terminates TLS.
@@ -120,6 +121,7 @@ func (x *exchange) setClassRequestHeaders() {
 	in := x.in.Header
 	out := &x.out.Header
 
+	// If the class trusts X-Forwarded-Host, the backend gets that host, unless minato's own trusted proxies apply.
 	if proxies.TrustForwarded && len(x.chain.TrustedProxies) == 0 {
 		x.out.Host = cmp.Or(x.host, x.out.Host)
 	}
@@ -127,6 +129,7 @@ func (x *exchange) setClassRequestHeaders() {
 		setOrDeleteHeader(out, "X-Original-Forwarded-For", in.Join(proxies.ForwardedForHeader))
 		setOrDeleteHeader(out, "X-Original-Forwarded-Host", in.Join(proxies.ForwardedHostHeader))
 	}
+	// Replace the generated request ID with the client's, or with none.
 	if proxies.NoRequestID {
 		setOrDeleteHeader(out, "X-Request-ID", in.Get("X-Request-ID"))
 	}
@@ -184,6 +187,7 @@ func setClassResponseHeaders(x *exchange) {
 		setOrDeleteHeader(h, header.Name, x.expandTemplate(header.Value))
 	}
 
+	// In an ingress-nginx class, the matched rule decides about HSTS; see setResponseHeaders.
 	ruleSetsHSTS := x.rule != nil && x.nginxClass != nil
 	if !ruleSetsHSTS && x.allowHSTS && headers.HSTS != "" {
 		h.Set("Strict-Transport-Security", headers.HSTS)

@@ -23,6 +23,7 @@ func enforceRateLimits(x *exchange) bool {
 		return false
 	}
 
+	// An ingress-nginx class can configure a separate status for each kind of limit.
 	status := http.StatusServiceUnavailable
 	if x.nginxClass != nil {
 		if x.chain.limiters.isAtConnLimit(ingress, x.clientAddr) {
@@ -64,6 +65,7 @@ func (s *limiterSet) acquire(
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	// Start with fresh counters if this is the first request, or if the limits of the Ingress have changed.
 	limiter := s.byIngress[ingress]
 	if limiter == nil || limiter.limits != limits {
 		limiter = s.resetLimiterLocked(ingress, limits, now)
@@ -143,8 +145,8 @@ func (s *limiterSet) forget(ingress model.IngressName) {
 	delete(s.byIngress, ingress)
 }
 
-// maxTrackedClients bounds the memory of a rateLimiter. When its current map reaches this size, that map becomes the
-// previous one, and the clients that were only in the old previous map are forgotten.
+// maxTrackedClients bounds the memory of a rateLimiter, which keeps two generations of clients. When the current
+// generation reaches this size, it replaces the previous one, whose clients are forgotten.
 const maxTrackedClients = 1 << 16
 
 // rateLimiter limits the request rate of each client with the generic cell rate algorithm (GCRA). It stores one
@@ -173,6 +175,7 @@ func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 		return true
 	}
 
+	// dueAt is when the client's next request is due at the allowed rate. The client may be ahead by up to r.burst.
 	dueAt, inCurrent := r.current[client]
 	if !inCurrent {
 		dueAt = r.previous[client]
@@ -184,6 +187,7 @@ func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 		return false
 	}
 
+	// To bound memory, start a new generation of clients when the map is full, and forget the oldest generation.
 	if !inCurrent && len(r.current) >= maxTrackedClients {
 		r.previous = r.current
 		r.current = map[netip.Addr]time.Time{}

@@ -2,7 +2,8 @@ package filter
 
 import "net/http"
 
-// rewriteTarget sets the method, path and query of the backend request, and applies the rule's rewrites to them.
+// rewriteTarget sets the method, path and query of the backend request, and applies the rule's rewrites to them. It
+// returns true if it has rejected the request.
 func rewriteTarget(x *exchange) bool {
 	path, err := x.rule.RewritePath(x.path)
 	if err != nil {
@@ -19,6 +20,7 @@ func rewriteTarget(x *exchange) bool {
 		x.out.Path = x.rule.ApplyPathChange(x.path, change)
 	}
 
+	// A query template replaces the whole query. If it expands to nothing but its leading "?", send no query.
 	if query := x.policy.RewriteQuery; len(query) > 0 {
 		x.out.Query = x.expander.Expand(query, x.queryEscapedVariable)
 		if x.out.Query == "?" {

@@ -27,7 +27,8 @@ func findRule(x *exchange) bool {
 	}
 	result := x.routes.Plan.Lookup(req, x.variableFunc)
 
-	// Browsers reuse a connection for every host that its certificate covers, even for one with TLS passthrough.
+	// Browsers reuse a connection for every host that its certificate covers. That may include a host with TLS
+	// passthrough, which needs a connection of its own.
 	if result.Misdirected {
 		x.response.CloseConn = req.SNI == req.Host // the connection predates the passthrough setting
 		return x.reject(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
@@ -35,10 +36,12 @@ func findRule(x *exchange) bool {
 	if result.TLSSettings != nil && x.checkHostTLS(req, result.TLSSettings) {
 		return true
 	}
+	// Snippets have run during the lookup, before the client's address and certificate were known.
 	if result.SnippetRule != nil {
 		result = x.rerunSnippets(req, result)
 	}
 
+	// If no path matches, the host may still have an Unmatched rule, whose checks run before the 404.
 	x.rule = cmp.Or(result.Rule, result.Unmatched)
 	if x.rule == nil {
 		x.applyProxyConfig(x.routes.Plan.Port(req.Port).Controller)
@@ -65,6 +68,7 @@ func (x *exchange) applyRule(result table.Result) (answered bool) {
 func findGatewayRoute(x *exchange) bool {
 	conn := x.in.Conn
 	plan := x.routes.Plan
+	// The Gateway may have changed since the connection was accepted, so check that its port would still accept it.
 	port := LookupPort(plan, x.gateway, conn.TLS)
 	if port == nil || !portAccepts(port, conn) {
 		x.response.CloseConn = true
@@ -115,6 +119,7 @@ func listenerAccepts(listener *table.Listener, conn *message.Conn) bool {
 		return false
 	}
 
+	// If client certificates are required, the CA that verified this client must still be listed.
 	validation := listener.Spec.ClientValidation
 	if validation == nil || validation.Optional {
 		return true

@@ -18,16 +18,19 @@ import (
 // address, the allowed header names and the certificate verdict are known only after the host has been found. As in
 // ingress-nginx, snippets never see a forwarded scheme or host.
 func (x *exchange) rerunSnippets(req table.Request, result table.Result) table.Result {
+	// Find out which client address the class would trust. applyProxyConfig changes x.origin, so restore it.
 	original := x.origin
 	x.applyProxyConfig(result.SnippetRule.Controller)
 	forwarded := x.origin
 	x.origin = original
 
+	// The first result stands if the snippets would see nothing new.
 	allowsUnderscores := x.nginxClass != nil && x.nginxClass.TrustedProxies.AllowUnderscores
 	if forwarded.clientAddr == original.clientAddr && x.certVerdict == nil && !allowsUnderscores {
 		return result
 	}
 
+	// Look up again with the forwarded client address, but with the original scheme and host.
 	x.clientAddr = forwarded.clientAddr
 	x.clientIP = forwarded.clientIP
 	result = x.routes.Plan.Lookup(req, x.variableFunc)
@@ -100,6 +103,7 @@ func (x *exchange) prepareSnippetResponse(snippet *model.Snippet) {
 		}
 	}
 
+	// The rest applies only to a "return" that is not a redirect.
 	static := x.policy.StaticResponse
 	if x.source != fromPolicy || static == nil || len(static.Location) > 0 {
 		return
@@ -110,6 +114,7 @@ func (x *exchange) prepareSnippetResponse(snippet *model.Snippet) {
 	switch {
 	case static.Status == http.StatusNoContent:
 		h.Del("Content-Type")
+	// An error status without a body of its own keeps the default type.
 	case contentType != "" && (static.Status < http.StatusBadRequest || static.Body.String() != ""):
 		h.Set("Content-Type", contentType)
 	}
@@ -121,12 +126,14 @@ func (x *exchange) applyResponseHeaders(values []string) {
 	h := &x.response.Header
 	succeeded := isSuccessOrRedirect(x.response.Status)
 
+	// First apply the headers that replace or delete existing ones.
 	for i, header := range x.policy.ResponseHeaders {
 		if !header.Add && (header.Match == nil || x.responseMatches(header.Match)) {
 			setOrDeleteMatching(h, header.Name, values[i])
 		}
 	}
 
+	// Then apply nginx's "expires" directive. A negative time forbids caching.
 	snippet := x.policy.Snippet
 	if succeeded && snippet != nil && snippet.Expires != nil && !snippet.Expires.Off {
 		expires := snippet.Expires

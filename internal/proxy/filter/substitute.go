@@ -22,6 +22,7 @@ func substituteBody(x *exchange) {
 		return
 	}
 
+	// Check the content type and length with the same function as for compression.
 	subFilter := x.policy.Snippet.SubFilter
 	conditions := model.CompressionOptions{Types: subFilter.Types, MinLength: 1}
 	if len(subFilter.Types) == 0 {
@@ -42,6 +43,7 @@ func substituteBody(x *exchange) {
 		res.Body.Stream = newSubFilterStream(res.Body.Stream, pairs, once)
 	}
 
+	// The body changes, so its validators no longer hold. sub_filter_last_modified keeps them, with a weak ETag.
 	if subFilter.LastModified != nil && *subFilter.LastModified {
 		weakenETag(&res.Header)
 	} else {
@@ -94,6 +96,7 @@ func (s *subFilterStream) Ready() bool { return s.fillOutput() || s.readErr != n
 
 // Read reads from the backend at most once per call, so that the caller can flush its data before blocking again.
 func (s *subFilterStream) Read(p []byte) (int, error) {
+	// If more input is needed, move the bytes of a partial match to the start of the buffer, and read behind them.
 	if !s.fillOutput() && s.readErr == nil {
 		kept := copy(s.buffer[:], s.pending)
 		read, err := s.Stream.Read(s.buffer[kept:])
@@ -118,12 +121,12 @@ func (s *subFilterStream) fillOutput() bool {
 	for s.output == "" {
 		offset, pairIndex := s.findMatch()
 		switch {
-		case offset > 0:
+		case offset > 0: // pass through the bytes before the match
 			s.output = message.UnsafeString(s.pending[:offset])
 			s.pending = s.pending[offset:]
-		case pairIndex < 0:
+		case pairIndex < 0: // nothing is pending, or only the start of a possible match
 			return false
-		default:
+		default: // a match is at the start, so emit its replacement
 			s.output = s.pairs[pairIndex].to
 			s.pending = s.pending[len(s.pairs[pairIndex].from):]
 			if s.once {

@@ -8,7 +8,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// checkSyntax rejects requests that a backend could interpret differently from the proxy, and normalizes the path.
+// checkSyntax rejects requests that a backend could interpret differently from the proxy, and then returns true.
+// Otherwise it stores the normalized path in x.path.
 func checkSyntax(x *exchange) bool {
 	if x.in.Method == http.MethodConnect || (x.in.Method == http.MethodTrace && x.gateway == nil) {
 		return x.reject(http.StatusMethodNotAllowed, "This method is not served.")
@@ -44,6 +45,7 @@ func isValidRequestLine(r *message.Request) bool {
 		}
 	}
 
+	// Only HTTP/1.0 allows a request without a host.
 	if r.Host == "" {
 		return r.Protocol == "HTTP/1.0"
 	}

@@ -22,19 +22,20 @@ func (x *exchange) tlsVariable(name string) string {
 	}
 
 	switch name {
-	case "protocol":
+	case "protocol": // "TLS 1.3" becomes "TLSv1.3"
 		return strings.Replace(tls.VersionName(session.Version), " ", "v", 1)
 	case "cipher":
 		return cipherSuiteName(session.CipherSuite)
 	case "server_name": // escaped, because a client can send any bytes as SNI, including line breaks
 		return table.EscapeArgument(x.in.Conn.ServerName, "")
-	case "session_reused":
+	case "session_reused": // nginx uses "r" for a resumed session, and "." for a new one
 		if session.Resumed {
 			return "r"
 		}
 		return "."
 	}
 
+	// The remaining variables describe the client certificate. certVerdict is set only if this host has asked for it.
 	if x.certVerdict != nil {
 		return x.clientCertVariable(name)
 	}

@@ -41,6 +41,8 @@ func (u *upload) Ready() bool {
 // Trailer implements message.Stream. Request trailers are not forwarded.
 func (u *upload) Trailer() message.Header { return nil }
 
+// Read reads from the client within the read timeout. It enforces the size limit, remembers the error that ends the
+// body, and passes a copy of the bytes to the mirrors.
 func (u *upload) Read(p []byte) (int, error) {
 	if err := u.beginRead(); err != nil {
 		return 0, err

@@ -31,6 +31,7 @@ func checkExpansionLimit(x *exchange) bool {
 
 // variableValue returns the value of an nginx variable for this request, or "" if the variable is unknown.
 func (x *exchange) variableValue(name string) string {
+	// Variables that a snippet has set take precedence.
 	if x.rule != nil {
 		if value, ok := x.rule.SnippetResult.Variable(name); ok {
 			return value
@@ -71,6 +72,7 @@ func (x *exchange) variableValue(name string) string {
 		return user
 	}
 
+	// Next come the variables that describe the matched rule and the query.
 	if value, ok := x.rule.Variable(name); ok {
 		return value
 	}
@@ -80,6 +82,7 @@ func (x *exchange) variableValue(name string) string {
 		}
 	}
 
+	// In variables such as $http_user_agent or $arg_id, the suffix names a header, query argument or cookie.
 	prefix, suffix, _ := strings.Cut(name, "_")
 	switch prefix {
 	case "http":
@@ -110,7 +113,7 @@ func (x *exchange) variableValue(name string) string {
 	return ""
 }
 
-// snippetVariable returns the value of a less common variable, of the kind that mostly snippets use. A variable or
+// snippetVariable returns the value of a less common nginx variable; these appear mostly in snippets. A variable or
 // prefix that is added here also needs an entry in knownVariablePatterns in package source/nginx.
 func (x *exchange) snippetVariable(name string) string {
 	req := x.in
@@ -159,6 +162,7 @@ func (x *exchange) snippetVariable(name string) string {
 	if cookie, ok := strings.CutPrefix(name, "upstream_cookie_"); ok {
 		return x.authResponseCookie(cookie)
 	}
+	// A variable that a "map" block of the class defines.
 	if strings.HasPrefix(name, model.MapVariablePrefix) && x.nginxClass != nil {
 		return x.nginxClass.Snippets.Maps[name].Value(&x.expander, x.variableFunc)
 	}
