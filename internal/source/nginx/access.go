@@ -28,6 +28,7 @@ var (
 
 // readCORS reads enable-cors and the cors-* annotations. The latter are validated even if CORS is disabled.
 func (r *reader) readCORS() {
+	// getNames reads a comma-separated list of methods or headers.
 	getNames := func(name, fallback string) string {
 		value := r.getString(name)
 		if !headerListPattern.MatchString(value) {
@@ -45,12 +46,13 @@ func (r *reader) readCORS() {
 		Credentials:   r.getBoolOr("cors-allow-credentials", true),
 	}
 
+	// All origins are allowed if the list is not set. As in ingress-nginx, a malformed entry has the same effect.
 	allowAll := r.getString("cors-allow-origin") == ""
 	for _, origin := range r.getList("cors-allow-origin") {
 		switch {
 		case corsOriginPattern.MatchString(origin):
 			cors.Origins = append(cors.Origins, strings.ToLower(origin))
-		case corsHostPattern.MatchString(origin):
+		case corsHostPattern.MatchString(origin): // a host without a scheme is only skipped
 			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", origin)
 		default:
 			r.reportHint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",

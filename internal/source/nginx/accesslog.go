@@ -49,7 +49,7 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 		keys.reportHint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
 
-	// The list of skipped URLs has the same syntax as the lists of blocked headers.
+	// The skipped URLs have the same syntax as the lists of blocked headers, so borrow that parser.
 	var scratch GlobalConfig
 	if err := scratch.addBlockedHeaders("request_uri", keys.getString("skip-access-log-urls")); err != nil {
 		keys.reportHint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
@@ -85,12 +85,15 @@ func checkLogDestination(keys *reader) {
 
 // parseLogFormat parses an nginx log format into log, and returns the variables that the proxy does not know.
 func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
+	// Resolve escape sequences. The gap between two quoted strings is not in logEscapes, so it is removed.
 	format = logEscapePattern.ReplaceAllStringFunc(format, func(escape string) string { return logEscapes[escape] })
 
+	// Split the format into literals and variables. offset is where the next literal starts.
 	var offset int
 	for _, match := range logVariablePattern.FindAllStringIndex(format, -1) {
 		start, end := match[0], match[1]
 		name := strings.ToLower(strings.Trim(format[start:end], "${}"))
+		// The parser is called only to learn whether this is a known request variable.
 		_, err := new(reader).parseTemplate("${" + name + "}")
 		switch {
 		case strings.HasPrefix(name, "upstream_http_"):

@@ -27,10 +27,11 @@ func (r *reader) readExternalAuth() *model.ExternalAuth {
 		AlwaysSetCookie: r.getBool("auth-always-set-cookie"),
 	}
 
-	// A value with only a newline counts as set, because ingress-nginx then serves no requests.
+	// Trim only spaces. A lone newline counts as a value, because ingress-nginx then serves no requests.
 	if strings.Trim(r.getRaw("auth-url"), " ") == "" {
 		r.markHandled("auth-cache-key", "auth-cache-duration")
-		// ingress-nginx ignores this annotation without auth-url. In other classes it suggests missing authentication.
+		// ingress-nginx ignores this annotation without auth-url, so a taken-over class accepts it. In minato's own classes
+		// it stays unhandled, because it suggests that authentication is missing.
 		if r.class != nil {
 			r.markHandled("auth-proxy-set-headers")
 		}
@@ -68,6 +69,7 @@ func (r *reader) setAuthServer(auth *model.ExternalAuth, scheme, host, path stri
 		auth.Host = "" // use the host of the request
 	case !authorityPattern.MatchString(host):
 		r.failClosed("auth-url", "its host can only be a name, an address or $host")
+	// The appended colon makes the test match both NAME.svc and NAME.svc:PORT.
 	case r.class != nil && strings.Contains(host+":", ".svc:"):
 		r.reportProblem("auth-url", "unlike minato, ingress-nginx cannot resolve this name without the cluster's domain")
 	}
@@ -88,6 +90,7 @@ func (r *reader) readSignInURL() model.Template {
 	param := cmp.Or(r.getString("auth-signin-redirect-param"), "rd")
 	signIn := r.getTemplate("auth-signin")
 	_, query, hasQuery := strings.Cut(r.getString("auth-signin"), "?")
+	// The leading "&" makes the test match the first query parameter too.
 	if len(signIn) == 0 || strings.Contains("&"+query, "&"+param+"=") {
 		return signIn
 	}

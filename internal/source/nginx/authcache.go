@@ -20,7 +20,7 @@ func (r *reader) readAuthCache() *model.AuthCache {
 	for _, entry := range splitList(durations) {
 		ttls, ok := parseCacheDuration(entry)
 		if !ok {
-			if r.class != nil { // ingress-nginx rejects the requests too
+			if r.class != nil { // a taken-over class fails closed, because ingress-nginx also rejects the requests
 				r.failClosed("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
 			} else {
 				r.reportProblem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
@@ -30,6 +30,7 @@ func (r *reader) readAuthCache() *model.AuthCache {
 		cache.TTLs = append(cache.TTLs, ttls...)
 	}
 
+	// Without a key nothing is cached. This is checked last, so that invalid durations are still reported.
 	if len(cache.Key) == 0 {
 		return nil
 	}
@@ -55,12 +56,13 @@ func parseCacheDuration(entry string) (ttls []model.StatusTTL, ok bool) {
 	return ttls, ok
 }
 
-// readAuthHeadersRef returns the name of the ConfigMap with extra headers for the auth server. That server receives
-// the ConfigMap's content, so it must be in the namespace of the Ingress, unless the administrator allows others.
+// readAuthHeadersRef returns the name of the ConfigMap with extra headers for the auth server. The ConfigMap's content
+// is sent to that server. So the ConfigMap must be in the namespace of the Ingress, unless the administrator allows
+// references across namespaces.
 func (r *reader) readAuthHeadersRef() model.ObjectName {
 	const annotation = "auth-proxy-set-headers"
 	ref := r.getString(annotation)
-	if ref == "" || r.namespace == "" { // the global-auth-* keys, which have no namespace, lack this setting
+	if ref == "" || r.namespace == "" { // the namespace is empty for the global-auth-* keys, which lack this setting
 		return model.ObjectName{}
 	}
 	if !strings.Contains(ref, "/") {

@@ -13,8 +13,8 @@ import (
 
 const canaryBehaviorAnnotation = "affinity-canary-behavior"
 
-// canaryAnnotationPattern matches the annotations that ingress-nginx reads from a canary Ingress. They select its
-// requests and endpoints, or they apply to the whole host.
+// canaryAnnotationPattern matches the annotations that ingress-nginx reads from a canary Ingress. They either select
+// the canary's requests and endpoints, or apply to the whole host.
 var canaryAnnotationPattern = regexp.MustCompile(`^(canary.*|` + canaryBehaviorAnnotation +
 	`|upstream-hash-by.*|load-balance|service-upstream|auth-tls-.*|proxy-ssl-.*)$`)
 
@@ -65,11 +65,13 @@ func (r *reader) readCanary() {
 	if !r.getBool("canary") {
 		if canary.IgnoreAffinity {
 			r.reportHint(canaryBehaviorAnnotation, "it has no effect on a main Ingress; put it on the canary Ingress")
+			// Tag the new finding. ingress.Compiled.Report drops it if a canary of this Ingress has the same setting.
 			r.Findings[len(r.Findings)-1].Cause.Kind = model.KindCanaryBehavior
 		}
 		return
 	}
 
+	// An invalid pattern turns off routing by header. The cookie and the weight still apply.
 	if _, err := regexp.Compile(canary.HeaderPattern); err != nil {
 		r.reportProblem("canary-by-header-pattern", "%s", redact.ParseError(err))
 		canary.Header = ""

@@ -104,7 +104,8 @@ func (c *compiler) reportSkippedDirectives() {
 		c.reader.reportProblem(c.name, "these directives have no effect: %s", formatNames(c.unsupported))
 	}
 
-	if len(c.proxyPasses) > 0 { // proxy_pass inherits proxy_set_header, so that directive is needed after all
+	// proxy_pass inherits proxy_set_header, so in a snippet with proxy_pass that directive is needed after all.
+	if len(c.proxyPasses) > 0 {
 		c.unneeded = slices.DeleteFunc(c.unneeded, func(name string) bool {
 			return strings.HasPrefix(name, "proxy_set_header")
 		})
@@ -118,6 +119,7 @@ func (c *compiler) reportSkippedDirectives() {
 // fail closed.
 func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockContext) *model.Snippet {
 	block := new(model.Snippet)
+	// Compile proxy_pass first, because it consumes the directives that configure it.
 	directives, err := c.compileProxyPass(block, directives, ctx)
 	if err != nil {
 		block.FailClosedReason = fmt.Sprintf("minato cannot follow its directive proxy_pass: %.200s", err)
@@ -139,6 +141,7 @@ func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockConte
 				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
 
+		// Count the directive towards maxSteps. Simple directives are free if they were skipped, and so is expires.
 		skipped := len(c.unneeded)+len(c.unsupported) != numSkipped
 		if d.HasBlock || (d.Name != "expires" && !skipped) {
 			c.numSteps++
@@ -153,6 +156,7 @@ func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx bloc
 	header string) *model.Snippet {
 	numProxyPasses := len(c.proxyPasses)
 	block := c.compileBlock(directives, ctx)
+	// A header that begins with "location ~" declares a location with a regular expression.
 	if block.ProxyPass != nil && block.ProxyPass.Path != "" && strings.HasPrefix(header, "location ~") {
 		block.FailClosedReason = "its proxy_pass cannot have a path beside a regular expression"
 	}
@@ -160,7 +164,7 @@ func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx bloc
 		return block
 	}
 
-	c.proxyPasses = c.proxyPasses[:numProxyPasses] // discard those of the failed block
+	c.proxyPasses = c.proxyPasses[:numProxyPasses] // discard the proxy_pass targets of the failed block
 
 	source := "annotation " + AnnotationPrefix + c.name
 	if c.reader.configMapTitle != "" {
@@ -188,8 +192,10 @@ func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive,
 		return nil
 	case setsAuthVariable(d) && (ctx == contextPath || ctx == contextAuth):
 		return nil // handled by collectSnippetVariables
+	// Not needed, because minato forwards all cookies from the auth server.
 	case ctx == contextPath && isOAuth2ProxyCookieScript(d):
 		return nil
+	// Upstream blocks are not supported. Remember the name, so that checkProxyPass can reject references to it.
 	case d.Name == "upstream" && ctx == contextHTTP:
 		c.upstreams = append(c.upstreams, strings.ToLower(strings.Join(d.Args, " ")))
 		err = errUnsupported
@@ -243,6 +249,7 @@ var locationArgsPattern = regexp.MustCompile(`(?s)^(=|\^~|~\*|~|) ?(.+)$`)
 func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) error {
 	args := strings.Join(d.Args, " ")
 	match := locationArgsPattern.FindStringSubmatch(args)
+	// With two arguments, the first one must be the modifier.
 	if match == nil || (len(d.Args) == 2 && d.Args[0] != match[1]) {
 		return errors.New("it needs a path")
 	}
@@ -253,8 +260,8 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 		return nil
 	}
 
-	// In minato's own classes, a harmless location is skipped, so that its requests go to the backends. nginx would
-	// look for static files there.
+	// In minato's own classes, skip a location that does not restrict access, so that its requests go to the backends.
+	// nginx would look for static files there. compileDirective turns this error into a skipped directive.
 	isOwnClass := c.reader.class == nil && c.reader.configMapTitle == ""
 	if isOwnClass && areHarmless([]nginxconf.Directive{d}) {
 		return errUnsupported
@@ -278,6 +285,7 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 		location.Pattern = pattern
 	}
 
+	// The directive "internal" is a flag of the location, so take it out of the body.
 	body := slices.DeleteFunc(slices.Clone(d.Block), func(d nginxconf.Directive) bool { return d.Name == "internal" })
 	location.Internal = len(body) < len(d.Block)
 	location.Snippet = c.compileNestedBlock(body, contextLocation, location.Raw)
@@ -291,13 +299,14 @@ func (c *compiler) compileIf(block *model.Snippet, d nginxconf.Directive, ctx bl
 	if err != nil {
 		return err
 	}
+	// The first word is a single variable, so its template has exactly one part.
 	subject, err := c.compileTemplate(words[0], ctx)
 	if err != nil {
 		return err
 	}
 
 	step := &model.SnippetIf{Variable: subject[0].Variable, Raw: formatCondition(words)}
-	if len(words) == 3 {
+	if len(words) == 3 { // the condition is VARIABLE OPERATOR VALUE
 		operator, negated := strings.CutPrefix(words[1], "!")
 		step.Negated = negated
 		switch operator {
@@ -324,7 +333,7 @@ func (c *compiler) compileIf(block *model.Snippet, d nginxconf.Directive, ctx bl
 	case contextAuth:
 		bodyCtx = contextAuthIf
 	default:
-		return errUnsupported
+		return errUnsupported // "if" blocks cannot be nested
 	}
 
 	step.Then = c.compileNestedBlock(d.Block, bodyCtx, step.Raw)
@@ -341,6 +350,7 @@ func splitCondition(args []string) ([]string, error) {
 		return nil, errors.New("its condition needs parentheses")
 	}
 
+	// Strip both parentheses. Each one is either attached to a word, or is a word of its own that is then dropped.
 	words[last] = strings.TrimSuffix(words[last], ")")
 	if words[last] == "" {
 		words = words[:last]
@@ -370,8 +380,8 @@ func formatCondition(words []string) string {
 	return fmt.Sprintf("if (%.200s)", text)
 }
 
-// compileTemplate parses a string with variables in a step. In an auth snippet, it rejects the variables for the path
-// and the query, because nginx fills them from the auth subrequest there.
+// compileTemplate parses a string with variables in a rewrite step or condition. In an auth snippet, it rejects the
+// variables for the path and the query. nginx would fill those from the auth subrequest, not from the client's request.
 func (c *compiler) compileTemplate(text string, ctx blockContext) (model.Template, error) {
 	template, err := c.reader.parseTemplate(text)
 	for _, part := range template {

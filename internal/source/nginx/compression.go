@@ -44,6 +44,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 		if agents == "msie6" { // nginx's shorthand for old versions of Internet Explorer
 			agents = `MSIE [4-6]\.`
 		}
+		// nginx reads a doubled backslash as a single one, and matches without regard to case.
 		pattern, err := regexp.Compile("(?i)" + strings.ReplaceAll(agents, `\\`, `\`))
 		if err != nil {
 			keys.reportProblem("gzip-disable", "it has no effect, because minato does not support this regular expression")

@@ -50,7 +50,7 @@ type Installation struct {
 }
 
 // ConfigMapLookup returns the data of a ConfigMap, or the reason why it is unavailable. refused is true if minato may
-// not read the ConfigMap, so that it may well exist.
+// not read the ConfigMap, and so cannot tell whether it exists.
 type ConfigMapLookup func(model.ObjectName) (data map[string]string, problem string, refused bool)
 
 // ParseConfigMap parses an ingress-nginx ConfigMap whose class is not known yet.
@@ -75,7 +75,7 @@ func (g *GlobalConfig) ForClass(
 		LookupConfigMap: lookup,
 	})
 
-	// A fallback configuration has no data to parse again, so its reasons for failing closed must be carried over.
+	// Without data there was nothing to parse again, so carry over the existing reasons for failing closed.
 	if g.data == nil {
 		out.FailClosed.All = append(out.FailClosed.All, g.FailClosed.All...)
 	}
@@ -119,12 +119,14 @@ func ParseInstallation(in Installation) *GlobalConfig {
 		g.annotationDefaults[key] = keys.getRaw(key)
 	}
 
+	// The lookup function is needed only while flags and keys are read, so it is not kept in the result.
 	g.lookupConfigMap = in.LookupConfigMap
 	g.readFlags(in.Flags)
 	g.readKeys(keys)
 	g.lookupConfigMap = nil
 	g.Findings.Add(keys.Findings...)
 
+	// This must come after readKeys, because the keys that no getter has read by now are recorded as ignored.
 	for _, key := range slices.Sorted(maps.Keys(in.Data)) {
 		g.readRemainingKey(keys, key)
 	}
@@ -132,8 +134,8 @@ func ParseInstallation(in Installation) *GlobalConfig {
 	return g
 }
 
-// readRemainingKey reads a key that exempts paths or restricts access. It records any other key as ignored, unless
-// that key has already been handled.
+// readRemainingKey reads a ConfigMap key that exempts paths or restricts access. Any other key is recorded as ignored,
+// unless a getter of keys has already read it.
 func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
 	switch key {
 	case "no-auth-locations":
@@ -153,6 +155,7 @@ func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
 	restrictsAccess := g.readAccessControlKey(key, value)
 	if restrictsAccess {
 		g.AccessControlKeys = append(g.AccessControlKeys, key)
+		// readGlobalAuth reads the global-auth-* keys later.
 	} else if !strings.HasPrefix(key, "global-auth-") && !keys.Handled[AnnotationPrefix+key] {
 		g.recordIgnoredKey(key, value)
 	}
@@ -256,6 +259,7 @@ func (g *GlobalConfig) readAccessControlKey(key, value string) bool {
 	}
 
 	ranges := strings.Join(splitList(value), ",")
+	// failClosed points to the list that gets the error. That list decides which Ingresses fail closed.
 	failClosed := &g.FailClosed.All
 	var err error
 	switch key {
@@ -288,6 +292,7 @@ func (g *GlobalConfig) readAccessControlKey(key, value string) bool {
 // "~" starts a regular expression, "~*" a case-insensitive one, and anything else matches the whole value in any case.
 func (g *GlobalConfig) addBlockedHeaders(variable, list string) error {
 	for _, entry := range splitList(list) {
+		// Strip the quotes and resolve the escapes, as nginx's parser does.
 		key := entry
 		last := len(key) - 1
 		isQuoted := last > 0 && key[0] == key[last] && (key[0] == '"' || key[0] == '\'')
@@ -298,6 +303,7 @@ func (g *GlobalConfig) addBlockedHeaders(variable, list string) error {
 		}
 		key = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(key)
 
+		// In a plain value, a leading backslash only escapes a special first character such as "~".
 		expr := "(?i)^" + regexp.QuoteMeta(strings.TrimPrefix(key, `\`)) + "$"
 		if regex, ok := strings.CutPrefix(key, "~*"); ok {
 			expr = "(?i)" + regex
@@ -320,6 +326,7 @@ func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 		return
 	}
 
+	// Present each key "global-NAME" as the annotation NAME, so that the annotation parser can be reused.
 	r := reader{annotations: map[string]string{}, Settings: Settings{Handled: map[string]bool{}}}
 	for key, value := range data {
 		if name, ok := strings.CutPrefix(key, "global-"); ok {
@@ -329,13 +336,15 @@ func (g *GlobalConfig) readGlobalAuth(data map[string]string) {
 
 	r.collectSnippetVariables()
 	g.ExternalAuth = r.readExternalAuth()
+	// Turn the annotation names in the reasons back into ConfigMap keys.
 	for _, reason := range r.FailClosed {
 		g.FailClosed.External = append(g.FailClosed.External, "global-"+strings.TrimPrefix(reason, AnnotationPrefix))
 	}
 }
 
-// EffectiveAccess merges the access control from the annotations of an Ingress, which may be nil, with that of the
-// class. failClosed lists the keys that apply to this Ingress but cannot be enforced.
+// EffectiveAccess merges the access control of an Ingress with that of its class. annotated comes from the annotations
+// of the Ingress, and may be nil. access is nil if nothing is restricted. failClosed lists the ConfigMap keys that
+// apply to this Ingress but cannot be enforced.
 func (g *GlobalConfig) EffectiveAccess(
 	annotated *model.AccessControl, overrides model.IngressOverrides,
 ) (access *model.AccessControl, failClosed []string) {
@@ -345,6 +354,7 @@ func (g *GlobalConfig) EffectiveAccess(
 	}
 	failClosed = slices.Clone(g.FailClosed.All)
 
+	// An Ingress without a list of its own inherits the list of the class, and any error in that list.
 	if len(merged.Allow) == 0 {
 		merged.Allow = g.Allow
 		failClosed = append(failClosed, g.FailClosed.Allow...)
@@ -353,10 +363,11 @@ func (g *GlobalConfig) EffectiveAccess(
 		merged.Deny = g.Deny
 		failClosed = append(failClosed, g.FailClosed.Deny...)
 	}
-	if len(g.BlockedCIDRs) > 0 {
+	if len(g.BlockedCIDRs) > 0 { // block-cidrs applies in addition to any denylist
 		merged.Deny = slices.Concat(merged.Deny, g.BlockedCIDRs)
 	}
 	hasRanges := len(merged.Allow)+len(merged.Deny) > 0
+	// No list can be enforced while the settings that determine the client's address are invalid.
 	if hasRanges {
 		failClosed = append(failClosed, g.FailClosed.Lists...)
 	}

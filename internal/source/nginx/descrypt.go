@@ -35,6 +35,7 @@ func desCrypt(password, salt string) string {
 		swaps |= uint64(digit>>(i%6)&1) << (23 - i)
 	}
 
+	// Run the 16 Feistel rounds of DES 25 times. The halves are swapped back after each encryption.
 	var left, right uint64
 	for range 25 {
 		for _, key := range keys {
@@ -43,6 +44,7 @@ func desCrypt(password, salt string) string {
 		left, right = right, left
 	}
 
+	// Encode the 64 bits as 11 digits of 6 bits each, most significant first.
 	block := permuteBits(left<<32|right, 64, desFinal[:])
 	out := []byte(salt)
 	for range 11 {
@@ -54,11 +56,13 @@ func desCrypt(password, salt string) string {
 
 // desRoundKeys derives the 16 DES round keys from the first 8 characters of a password.
 func desRoundKeys(password string) (keys [16]uint64) {
+	// Each character gives its low 7 bits to one byte of the key. The lowest bit of a DES key byte is unused.
 	var key uint64
 	for i := range min(len(password), 8) {
 		key |= uint64(password[i]<<1) << (56 - 8*i)
 	}
 
+	// For each round, rotate both 28-bit halves of the key to the left, and select 48 bits from them.
 	const halfMask = 1<<28 - 1
 	key = permuteBits(key, 64, desChoice1[:])
 	left, right := key>>28, key&halfMask
@@ -72,7 +76,7 @@ func desRoundKeys(password string) (keys [16]uint64) {
 
 // desRound computes the cipher function f of FIPS 46-3, modified by the salt bits in swaps.
 func desRound(right, key, swaps uint64) uint64 {
-	// Expand 32 bits to 48.
+	// Expand 32 bits to 48: wrap one bit around at each end, then take 8 overlapping groups of 6 bits.
 	wrapped := right&1<<33 | right<<1 | right>>31
 	var expanded uint64
 	for i := range 8 {
@@ -83,7 +87,7 @@ func desRound(right, key, swaps uint64) uint64 {
 	differing := (expanded>>24 ^ expanded) & swaps
 	expanded ^= differing<<24 ^ differing ^ key
 
-	// Substitute each group of 6 bits through its S-box.
+	// Substitute each group of 6 bits through its S-box. The outer two bits select the row, the inner four the column.
 	var out uint64
 	for i, box := range desBoxes {
 		group := expanded >> (42 - 6*i) & 63

@@ -92,6 +92,7 @@ func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, c
 	switch {
 	case name == "proxy_set_header", name == "grpc_set_header":
 		return c.compileBackendHeader(block, d, ctx)
+	// These blocks support no other settings.
 	case ctx.isAuth(), ctx == contextServerIf:
 		return errUnsupported
 	case name == "add_header", name == "more_set_headers", name == "more_clear_headers":
@@ -132,6 +133,7 @@ func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, c
 func (c *compiler) compileAddressRule(block *model.Snippet, directive, arg string) error {
 	rule := model.AddressRule{Allow: directive == "allow"}
 	if arg != "all" {
+		// FailClosed.Lists is set if the list of trusted proxies is invalid.
 		if class := c.reader.class; class != nil && len(class.FailClosed.Lists) > 0 {
 			return errors.New("the addresses of clients are not known, because of the key " + class.FailClosed.Lists[0])
 		}
@@ -161,6 +163,7 @@ func (c *compiler) compileErrorPage(args []string) error {
 
 	redirect := &model.StaticResponse{Status: http.StatusFound, Location: location}
 	statuses := args[:last]
+	// An argument "=CODE" before the URL chooses the status of the redirect. Other codes leave it at 302.
 	if code, ok := strings.CutPrefix(args[last-1], "="); ok {
 		statuses = args[:last-1]
 		if containsWord("301 303 307 308", code) {
@@ -203,10 +206,11 @@ func (c *compiler) compilePathSetting(name, value string) error {
 
 	case "satisfy":
 		c.satisfy = value
+		// satisfy is supported only in annotations, not in the snippets of the ConfigMap.
 		if (value != "any" && value != "all") || c.reader.configMapTitle != "" {
 			return errUnsupported
 		}
-		if value == "any" { // it lets more clients in
+		if value == "any" { // "any" can let more clients in, so the class must allow snippets
 			return c.reader.checkSnippetsAllowed()
 		}
 
@@ -219,6 +223,7 @@ func (c *compiler) compilePathSetting(name, value string) error {
 // compileBackendHeader compiles proxy_set_header or grpc_set_header. The backend may trust the header, so a header that
 // cannot be set makes its block fail closed.
 func (c *compiler) compileBackendHeader(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
+	// The arguments must be a header name and a value without control characters.
 	if len(d.Args) != 2 || !headerNamePattern.MatchString(d.Args[0]) || toSingleLine(d.Args[1]) != d.Args[1] {
 		return errInvalidArguments
 	}
@@ -229,11 +234,14 @@ func (c *compiler) compileBackendHeader(block *model.Snippet, d nginxconf.Direct
 		return nil // the proxy sets these headers as needed
 	case connectionHeaders.MatchString(name), ctx == contextAuth && name == "Host":
 		return errors.New("the proxy decides about the header " + name)
+	// In a location that a snippet declares, the header is only for proxy_pass targets.
 	case ctx == contextLocation:
 		c.addProxyPassHeader(block, d, name)
 		return nil
 	case ctx == contextLocationIf, ctx == contextServerIf, ctx == contextAuthIf:
 		return errUnsupported
+	// As in nginx, the paths of Ingresses do not inherit the header from an outer block; only proxy_pass does. The
+	// exception is a header such as Host in a server-snippet of minato's own classes, which is handled below.
 	case ctx == contextHTTP, ctx == contextServer && (c.reader.class != nil || !proxyOwnedHeaders.MatchString(name)):
 		c.addProxyPassHeader(block, d, name)
 		c.unneeded = append(c.unneeded, d.Name+" (the paths of Ingresses do not inherit it)")
@@ -261,6 +269,7 @@ func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error)
 
 	var headers []model.Header
 	var lastErr error
+	// addHeader validates one header, and either appends it to headers or sets lastErr.
 	addHeader := func(header model.Header, value string) {
 		template, err := c.reader.parseTemplate(toSingleLine(value))
 		if err != nil {
@@ -274,6 +283,7 @@ func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error)
 		prefix, isWildcard := strings.CutSuffix(header.Name, "*")
 		invalidName := !headerNamePattern.MatchString(prefix) || (isWildcard && (value != "" || header.Add))
 		reserved := connectionHeaders.MatchString(header.Name) || header.Name == "Connection" || header.Name == "Upgrade"
+		// Only the proxy may set a reserved header. That is an error in a request, and is silently skipped in a response.
 		switch {
 		case invalidName, isRequest && (reserved || header.Name == "Host"):
 			lastErr = errInvalidArguments
@@ -291,6 +301,7 @@ func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error)
 		return headers, lastErr
 	}
 
+	// The headers-more directives take lines of the form "NAME: VALUE". Options are supported only for responses.
 	lines, match, err := parseHeaderOptions(d.Args)
 	if err != nil || (isRequest && match != nil) {
 		return nil, errInvalidArguments
@@ -300,7 +311,7 @@ func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error)
 	for _, line := range lines {
 		name, value, _ := strings.Cut(line, ":")
 		if isClear {
-			value = ""
+			value = "" // an empty value removes the header
 		}
 		addHeader(model.Header{Name: strings.TrimSpace(name), Match: match}, strings.TrimSpace(value))
 	}
@@ -337,7 +348,7 @@ func parseHeaderOptions(args []string) (lines []string, match *model.ResponseMat
 		default:
 			return nil, nil, errInvalidArguments
 		}
-		match = &options
+		match = &options // match stays nil until an option is seen
 	}
 
 	if len(lines) == 0 {
@@ -387,7 +398,8 @@ var timeUnits = map[string]time.Duration{
 
 var timePartPattern = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 
-// parseTimeSpan parses a duration in nginx syntax, such as "1h 30m". It clamps the result to maxDuration.
+// parseTimeSpan parses a duration in nginx syntax, such as "1h 30m". A result above maxDuration is cut down to that
+// limit, and clamped is then true. ok is false if the text is empty or malformed.
 func parseTimeSpan(text string) (total time.Duration, clamped, ok bool) {
 	for text != "" {
 		match := timePartPattern.FindStringSubmatch(text)
@@ -397,6 +409,7 @@ func parseTimeSpan(text string) (total time.Duration, clamped, ok bool) {
 
 		n, _ := strconv.ParseInt(match[1], 10, 64) // cannot fail with at most ten digits
 		unit := timeUnits[match[2]]
+		// Compare by division, because n times unit could overflow.
 		if time.Duration(n) > (maxDuration-total)/unit {
 			total = maxDuration
 			clamped = true

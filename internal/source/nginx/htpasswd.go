@@ -49,6 +49,7 @@ func ParseHtpasswd(file string) (users Users, invalid []InvalidLine) {
 		case isDuplicate:
 			reason = "only the first line of a user counts"
 		default:
+			// An invalid hash is stored as nil, so that a later line for the same user still counts as a duplicate.
 			users[user] = parseHash(hash)
 			if users[user] == nil {
 				reason = "it has no hash as `htpasswd` writes them, or a space beside it"

@@ -75,7 +75,8 @@ func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[str
 	r.Policy.SkipAccessLog = !r.getBoolOr("enable-access-log", true)
 	r.readSnippets()
 
-	// Check all annotations, because ingress-nginx may drop a canary over a value that it would never use.
+	// Check all annotations again, including those that a canary does not use. ingress-nginx may drop a canary because of
+	// an invalid value in one of them.
 	r.annotations = annotations
 	r.checkRestrictions()
 	r.reportRejectedValues()
@@ -98,9 +99,10 @@ func IsUnsupported(annotation string) bool {
 // AnnotationPrefix. Every getter marks its annotation as handled.
 type reader struct {
 	Settings
-	class            *GlobalConfig // nil unless the class was taken over from ingress-nginx
-	configMapTitle   string        // names the ConfigMap in messages; empty when reading annotations
-	noFallback       bool          // the caller rejects a list without supported entries, so do not report a fallback
+	class          *GlobalConfig // nil unless the class was taken over from ingress-nginx
+	configMapTitle string        // names the ConfigMap in messages; empty when reading annotations
+	// do not report a fallback for a list without supported entries; the caller rejects such a list
+	noFallback       bool
 	namespace        string
 	annotations      map[string]string
 	reportedNames    []string            // annotations that already have a finding
@@ -144,6 +146,7 @@ func (r *reader) markHandled(names ...string) {
 
 // reportProblem adds a finding about the value of an annotation or ConfigMap key.
 func (r *reader) reportProblem(name, format string, args ...any) {
+	// Name the source of the value: the annotation, the ConfigMap being read, or the class's default.
 	subject := "annotation " + AnnotationPrefix + name
 	if r.configMapTitle != "" {
 		subject = "key " + name + " of " + r.configMapTitle
@@ -178,6 +181,7 @@ func (r *reader) displayValue(name string) string {
 
 	value := r.getRaw(name)
 	switch {
+	// Whether this value is a secret depends on the name of the header.
 	case name == "canary-by-header-value", name == "canary-by-header-pattern":
 		value = redact.Value(r.getString("canary-by-header"), value)
 	case urlAnnotation.MatchString(name), hostAnnotation.MatchString(name):
@@ -196,7 +200,7 @@ func (r *reader) displayValue(name string) string {
 	return value
 }
 
-// reportHint is like reportProblem, for a value with which ingress-nginx behaves the same way as minato.
+// reportHint is like reportProblem, but marks the finding as shared: ingress-nginx treats the value the same way.
 func (r *reader) reportHint(name, format string, args ...any) {
 	r.reportProblem(name, format, args...)
 	r.Findings[len(r.Findings)-1].Shared = true
@@ -241,6 +245,7 @@ func (r *reader) getInt(name string, maxValue, fallback int) int {
 
 	const advice = "write a whole number from 0 to %d"
 	n, err := strconv.Atoi(value)
+	// ingress-nginx also replaces a value that is not a number, so that case is only a hint.
 	switch {
 	case err != nil:
 		r.reportHint(name, advice, maxValue)
@@ -315,6 +320,7 @@ func parseSize(text string) (size int64, ok bool) {
 		return 0, false
 	}
 
+	// Limit the bits of the number, so that the shift cannot overflow.
 	n, err := strconv.ParseUint(digits, 10, 62-shift)
 	if err != nil {
 		return 0, false

@@ -81,10 +81,11 @@ func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 	params.HTTP3 = keys.getBool("use-http3")
 	params.Internal = keys.getBool(model.InternalParameter)
 
+	// List the keys that have an effect in params.Keys, and report those that the other keys make ineffective.
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
 		if reason := g.ineffectiveReason(key, params.HTTP3); reason != "" {
 			g.Findings.Add(model.SettingIgnored.Findingf("key %s of the parameters has no effect, because %s", key, reason))
-			params.HTTP3 = params.HTTP3 && key != "use-http3"
+			params.HTTP3 = params.HTTP3 && key != "use-http3" // an ineffective use-http3 turns HTTP/3 off
 			continue
 		}
 		value := strings.Join(strings.Fields(g.data[key]), " ")
@@ -100,10 +101,12 @@ func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 		Compression:          g.Compression,
 		TLS:                  g.TLS,
 	}
-	// Never copy invalid proxy settings. This class fails closed then, but others at the same address keep serving.
+	// Copy the trusted proxies only if they are valid. Otherwise this class fails closed, but the other classes at the
+	// same address keep serving and must not get the invalid settings.
 	if len(g.ClientIPKeys) > 0 && g.hasValidProxyRanges(keys) {
 		config.TrustedProxies = g.TrustedProxies
 	}
+	// Unlike in ingress-nginx, HSTS is off unless the key turns it on.
 	if keys.getBool("hsts") {
 		config.Headers.HSTS = g.Headers.HSTS
 	}
@@ -194,7 +197,8 @@ func exceedsParameterLimits(data map[string]string) bool {
 	return false
 }
 
-// addParameters merges the keys of a ConfigMap that its owner may set into g.data, and reports the other keys.
+// addParameters merges the allowed keys of a ConfigMap into g.data. A rejected key is reported, or fails closed if it
+// looks like an access restriction. A ConfigMap that is unavailable or too large fails closed too.
 func (g *GlobalConfig) addParameters(configMap ParameterMap) {
 	if exceedsParameterLimits(configMap.Data) {
 		configMap.Data = nil
@@ -241,7 +245,7 @@ func (g *GlobalConfig) addAllowedParameter(configMap ParameterMap, key string) {
 		g.FailClosed.All = append(g.FailClosed.All,
 			fmt.Sprintf(`key %s of ConfigMap %s (write "true" or "false")`, key, configMap.Name))
 	case containsWord(TrustedProxyKeys, key) && value != "":
-		// Ignoring the key would make another address pass for the client's.
+		// Ignoring the key would make the proxy mistake another address for the client's.
 		g.FailClosed.All = append(g.FailClosed.All, findings.Texts()...)
 	default:
 		g.Findings.Add(findings...) // the value from an earlier ConfigMap stays
@@ -280,13 +284,15 @@ const otherAccessControlKeys = "main-snippet stream-snippet modsecurity-snippet 
 // mayRestrictAccess reports whether a rejected key looks like it was meant to restrict access. It does not parse the
 // value, which may come from a tenant and be expensive to compile.
 func mayRestrictAccess(key, value string) bool {
+	// The key that makes a Gateway internal restricts access unless it is false. So does a misspelling without a value.
 	if key == model.InternalParameter || (value == "" && findIntendedKey(model.InternalParameter, key) != "") {
 		return !isFalse(value)
 	}
-	if containsWord(parameterKeys, key) { // the owner may not set this key, and loses only a trusted proxy or a limit
+	if containsWord(parameterKeys, key) { // a known key was rejected; that loses only a trusted proxy or a limit
 		return false
 	}
 
+	// Also try a camelCase key with dashes, such as authUrl as auth-Url.
 	kebabKey := camelCaseBoundary.ReplaceAllString(key, "$1-$2")
 	return looksLikeAccessControl(key, value) || (kebabKey != key && looksLikeAccessControl(kebabKey, value))
 }
@@ -322,7 +328,7 @@ func looksLikeAccessControl(key, value string) bool {
 		return true
 	}
 
-	// Let the ConfigMap parser decide, but never pass it anything more expensive than a boolean.
+	// For any other key, ask the ConfigMap parser. Give it only a boolean, because the real value may be costly to parse.
 	if _, err := strconv.ParseBool(value); err != nil {
 		value = "true"
 	}
@@ -348,6 +354,7 @@ func validateParameter(configMap ParameterMap, key string) model.Findings {
 		return nil
 	}
 
+	// Parse this key alone, so that every finding is about it.
 	scratch := GlobalConfig{data: map[string]string{key: value}}
 	return scratch.readParameters("ConfigMap " + configMap.Name.String()).Findings
 }
@@ -385,6 +392,7 @@ func (g *GlobalConfig) tenantRejectionReason(key, value string) string {
 	if !isLimited {
 		return ""
 	}
+	// A value from the GatewayClass replaces the default limit. A timeout of 0 does not count, but a level of 0 does.
 	classValue, err := strconv.Atoi(g.data[key])
 	if err == nil && (classValue > 0 || strings.HasSuffix(key, "-level")) {
 		limit = max(classValue, 1)
@@ -404,6 +412,7 @@ func (g *GlobalConfig) unsafeParameters(keys *reader) []string {
 
 	versions := strings.ToLower(keys.getString("ssl-protocols"))
 	hasSupportedVersion := strings.Contains(versions, "tlsv1.2") || strings.Contains(versions, "tlsv1.3")
+	// If the class already fails closed, as it does for a malformed list, no further reason is needed.
 	if len(g.FailClosed.All) == 0 && versions != "" && !hasSupportedVersion {
 		reasons = append(reasons, "ssl-protocols (it has neither TLSv1.2 nor TLSv1.3)")
 	}

@@ -32,6 +32,8 @@ const maxProxyPasses = 100
 func (c *compiler) compileProxyPass(block *model.Snippet, directives []nginxconf.Directive,
 	ctx blockContext) ([]nginxconf.Directive, error) {
 	i := slices.IndexFunc(directives, func(d nginxconf.Directive) bool { return d.Name == "proxy_pass" && !d.HasBlock })
+	// Only a taken-over class supports proxy_pass, and only in a snippet's own location or in a location's "if" block.
+	// Anywhere else the directive stays in the list, and compileDirective rejects it.
 	if i < 0 || c.reader.class == nil || (ctx != contextLocation && ctx != contextLocationIf) {
 		return directives, nil
 	}
@@ -62,6 +64,7 @@ func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
 	var options compiler // collects the timeouts and the body size of this block alone
 	serverName := strings.Trim(pass.Host, ".")
 	var sendSNI bool
+	// The callback applies each directive that it understands, and returns true to remove it from the list.
 	remaining := slices.DeleteFunc(directives, func(d nginxconf.Directive) (applied bool) {
 		value := strings.Join(d.Args, " ")
 		switch d.Name {
@@ -75,6 +78,7 @@ func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
 			if serverNamePattern.MatchString(value) {
 				serverName = value
 			}
+			// Only a literal name and "$proxy_host", which is the default, are supported.
 			return serverName == value || value == "$proxy_host"
 		case "proxy_redirect":
 			pass.NoRedirect = pass.NoRedirect || value == "off"
@@ -126,6 +130,7 @@ func parseProxyPass(args []string) (*model.ProxyPass, error) {
 		if err != nil || port == 0 {
 			return nil, errInvalidArguments
 		}
+		// The Host header names the port only if it is not the scheme's default.
 		if uint16(port) != pass.Port {
 			pass.Port = uint16(port)
 			pass.Authority = host + ":" + portText
@@ -144,6 +149,7 @@ func (c *compiler) checkProxyPass(pass *model.ProxyPass, ctx blockContext) error
 	class := c.reader.class
 	addr, err := netip.ParseAddr(strings.TrimSuffix(pass.Host, "."))
 	isIP := err == nil
+	// block-cidrs cannot be enforced if the trusted proxies are invalid, which is what FailClosed.Lists records.
 	classFailsClosed := len(class.FailClosed.All)+len(class.FailClosed.ModSecurity) > 0 ||
 		(len(class.BlockedCIDRs) > 0 && len(class.FailClosed.Lists) > 0)
 

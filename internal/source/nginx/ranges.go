@@ -60,6 +60,7 @@ func ParseRanges(list string) (ranges []netip.Prefix, err error) {
 			cidr = netip.PrefixFrom(addr, addr.BitLen()).String()
 		}
 
+		// cidr is empty if neither form matched, which makes this fail.
 		prefix, err := netip.ParsePrefix(cidr)
 		if err != nil {
 			return nil, fmt.Errorf("%.50q is not an address or a range like 10.0.0.0/8", entry)

@@ -22,7 +22,7 @@ func (r *reader) readReplacements() {
 	switch {
 	case from == "" || from == "off": // redirects are not rewritten
 	case from == "default" || to == "" || to == "off":
-		// By default, nginx strips the proxy_pass URL, which in ingress-nginx is the same for all backends.
+		// Use nginx's default: strip the proxy_pass URL, whose host in ingress-nginx is always upstream_balancer.
 		scheme := "http"
 		if r.Policy.Upstream.Protocol.UsesTLS() {
 			scheme = "https"

@@ -48,6 +48,7 @@ func (r *reader) checkRestrictions() {
 			}
 		}
 
+		// Report a snippet that minato applies although the class forbids snippets. A canary does not use its snippets.
 		if r.isInheritedByCanary(name) {
 			continue
 		}

@@ -15,7 +15,7 @@ func (r *reader) readRetryPolicy() {
 	const name = "proxy-next-upstream"
 	conditions := strings.Fields(cmp.Or(r.getString(name), "error timeout"))
 	retry := model.RetryPolicy{
-		Attempts:       cmp.Or(r.Policy.MaxAttempts, 3) - 1,
+		Attempts:       cmp.Or(r.Policy.MaxAttempts, 3) - 1, // the number of retries, without the first try
 		NginxSemantics: true,
 		Timeout:        r.getSeconds(name + "-timeout"),
 		NoErrors:       !slices.Contains(conditions, "error"),
@@ -30,7 +30,7 @@ func (r *reader) readRetryPolicy() {
 		case "off":
 			r.Policy.MaxAttempts = 1
 			return
-		case "error", "timeout", "invalid_header": // an invalid response counts as an error
+		case "error", "timeout", "invalid_header": // already handled above; an invalid response counts as an error
 		case "non_idempotent":
 			retry.AnyMethod = true
 		case "http_403", "http_404", "http_429", "http_500", "http_502", "http_503", "http_504":

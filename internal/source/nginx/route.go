@@ -36,8 +36,10 @@ func (r *reader) readRewrite() {
 
 	target := r.getString("rewrite-target")
 	template := r.getTemplate("rewrite-target")
+	// The regex groups $1 to $9 have names of one character, so any longer name is a real variable.
 	isNamedVariable := func(part model.TemplatePart) bool { return len(part.Variable) > 1 }
 	switch {
+	// The template is empty if the target could not be parsed.
 	case absoluteURLPattern.MatchString(target) && len(template) == 0:
 		r.failClosed("rewrite-target", "minato cannot read its address")
 	case absoluteURLPattern.MatchString(target):
@@ -61,8 +63,8 @@ func (r *reader) readRewrite() {
 	}
 }
 
-// appendRequestQuery appends the query of the request to a rewrite target, whose source text is raw. As in nginx, it
-// goes after the target's own query, and a trailing "?" suppresses it.
+// appendRequestQuery appends the query of the request to a rewrite target, whose source text is raw. As in nginx, the
+// request's query goes after the target's own query, and a trailing "?" in the target suppresses it.
 func appendRequestQuery(target model.Template, raw string) model.Template {
 	last := &target[len(target)-1]
 	switch {
@@ -167,7 +169,7 @@ func (r *reader) readBackendOptions() {
 	}
 	r.markHandled("upstream-hash-by-subset-size")
 
-	// The algorithm is only validated. minato prefers backends with fewer active requests, which suits both.
+	// load-balance is only validated. minato prefers backends with fewer active requests, which suits both algorithms.
 	r.getEnum("load-balance", "round_robin", "ewma")
 	upstream.UseClusterIP = r.getBool("service-upstream") && r.class != nil
 }
@@ -191,12 +193,13 @@ func (r *reader) readHashKey() model.Template {
 	if err != nil && isCanary(r.annotations) {
 		return nil // a snippet of the main Ingress may define the variable, so use that Ingress's key
 	}
+	// Only a taken-over class tolerates unknown variables. Otherwise getTemplate reports the error.
 	if err == nil || r.class == nil {
 		return r.getTemplate(name)
 	}
 
-	// ingress-nginx treats an undefined variable as empty. Replace a variable with a constant if neither a module nor a
-	// snippet could define it.
+	// ingress-nginx treats an undefined variable as empty, so such a variable becomes the constant "-". A variable that a
+	// module or a snippet might define is kept, and is reported below if minato does not know it.
 	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
 		r.annotations[AnnotationPrefix+"server-snippet"], r.annotations[AnnotationPrefix+"configuration-snippet"])
 	text = variablePattern.ReplaceAllStringFunc(text, func(variable string) string {
@@ -300,7 +303,7 @@ func (r *reader) readCustomErrors() {
 		if r.class == nil {
 			statuses = nil
 		} else {
-			// An Ingress cannot turn interception off if the ConfigMap turns it on.
+			// In a taken-over class, an Ingress cannot turn interception off if the ConfigMap turns it on.
 			disabledForClass, _ := strconv.ParseBool(r.classDefault(disableIntercept))
 			r.Policy.PassBackendErrors = disabledForClass || r.classDefault("custom-http-errors") == ""
 		}
@@ -313,6 +316,7 @@ func (r *reader) readCustomErrors() {
 	case service != "":
 		r.Policy.DefaultBackend.Service = service
 		r.Policy.CustomErrors = statuses
+	// A taken-over class sends the errors to its own default backend.
 	case r.class != nil:
 		r.Policy.CustomErrors = statuses
 		if len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
@@ -360,6 +364,7 @@ func (r *reader) readAffinity() {
 		return
 	}
 
+	// A cookie name may have the characters of a header name, and also dots.
 	if affinity.Cookie != "" && !headerNamePattern.MatchString(strings.ReplaceAll(affinity.Cookie, ".", "-")) {
 		r.reportProblem("session-cookie-name", "write letters, digits, dots, - and _")
 		affinity.Cookie = ""
@@ -368,6 +373,7 @@ func (r *reader) readAffinity() {
 		r.reportProblem("session-cookie-path", "write a path without spaces and semicolons")
 		affinity.Path = ""
 	}
+	// Let net/http validate the domain, by way of a dummy cookie.
 	sample := &http.Cookie{Name: "a", Domain: affinity.Domain}
 	if err := sample.Valid(); err != nil {
 		r.reportProblem("session-cookie-domain", "write a domain such as example.com")

@@ -50,6 +50,7 @@ func (r *reader) defineVariables(directives []nginxconf.Directive) {
 
 	for _, d := range directives {
 		switch {
+		// The variable becomes another name for a header or cookie in the auth server's response.
 		case setsAuthVariable(d):
 			r.snippetVariables[variableName(d.Args[0])] = variableName(d.Args[1])
 		case d.Name == "set" && len(d.Args) == 2:
@@ -105,6 +106,7 @@ func (r *reader) readSnippets() {
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, snippet.Headers...)
 	snippet.Headers = nil
 
+	// A snippet that starts with "return" and has no locations gives every request the same response.
 	alwaysReturns := len(snippet.Steps) > 0 && snippet.Steps[0].Return != nil && len(snippet.Locations) == 0
 	if alwaysReturns {
 		r.Policy.StaticResponse = snippet.Steps[0].Return
@@ -112,6 +114,7 @@ func (r *reader) readSnippets() {
 		snippet.ProxyPasses = nil
 	}
 
+	// A failure has already made the whole Ingress fail closed. String summarizes the rest, except for two settings.
 	snippet.FailClosedReason = ""
 	if snippet.String() != "" || snippet.DefaultType != "" || snippet.SkipAccessLog {
 		r.Policy.Snippet = &snippet
@@ -128,7 +131,8 @@ func (r *reader) readServerSnippet() {
 		r.ServerSnippet = server.Snippet
 	}
 
-	// In ingress-nginx, the paths of an Ingress would not inherit these headers.
+	// In minato's own classes, the paths inherit headers such as Host and X-Forwarded-For from the server-snippet. In
+	// ingress-nginx they would not.
 	if r.class == nil {
 		headers := slices.DeleteFunc(server.proxyHeaders, func(header model.Header) bool {
 			return !proxyOwnedHeaders.MatchString(header.Name)
@@ -198,6 +202,7 @@ func (r *reader) setRequestHeaders(headers []model.Header) {
 // addAddressRules applies the allow, deny and satisfy directives of a snippet. The rules come after the source ranges
 // from the annotations or, if there are none, after those from the ConfigMap.
 func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
+	// Work on a copy of the access control, so that the original stays unchanged.
 	var access model.AccessControl
 	if r.Policy.Access != nil {
 		access = *r.Policy.Access
@@ -207,13 +212,14 @@ func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
 	access.SatisfyAny = cmp.Or(satisfy, annotatedSatisfy) == "any"
 
 	if class := r.class; class != nil && len(rules) > 0 {
-		// In these cases, EffectiveAccess either adds an allowlist, after which no rule counts, or fails closed.
+		// Skip the rules if the class has an allowlist, because that list then decides about every address. Also skip them if
+		// the Ingress inherits an invalid list, because EffectiveAccess then makes it fail closed.
 		classHasAllowlist := len(class.Allow)+len(class.FailClosed.Allow) > 0
 		inheritsInvalidDenylist := len(access.Deny) == 0 && len(class.FailClosed.Deny) > 0
 		if classHasAllowlist || inheritsInvalidDenylist {
 			return
 		}
-		if len(access.Deny) == 0 {
+		if len(access.Deny) == 0 { // the rules would otherwise displace the denylist of the class
 			access.Deny = class.Deny
 		}
 	}
@@ -266,6 +272,7 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 			g.FailClosed.All = append(g.FailClosed.All, key+" ("+compiled.FailClosedReason+")")
 			return compiledSnippet{}
 		}
+		// allow and deny need the client's address, which is unknown if the trusted proxies are invalid.
 		if compiled.hasAddressRules {
 			g.FailClosed.All = append(g.FailClosed.All, g.FailClosed.Lists...)
 		}
@@ -286,6 +293,7 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 		upstreams: httpSnippet.upstreams,
 	}
 
+	// The regex locations of the ConfigMap are tried after the regex paths of the Ingresses.
 	if server := g.Snippets.Server; server != nil {
 		for i := range server.Locations {
 			server.Locations[i].AfterRulePaths = true

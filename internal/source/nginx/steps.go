@@ -56,6 +56,7 @@ func (c *compiler) compileReturn(args []string, ctx blockContext) (*model.Static
 	if err != nil || status < http.StatusOK || status > 599 {
 		return nil, errors.New("it has no status")
 	}
+	// An auth snippet can only allow a request (2xx) or deny it (403).
 	if ctx.isAuth() && status >= http.StatusMultipleChoices && status != http.StatusForbidden {
 		return nil, errUnsupported
 	}
@@ -94,7 +95,7 @@ func (c *compiler) compileRewrite(args []string) (*model.SnippetRewrite, error) 
 		rewrite.Status = http.StatusFound
 	}
 
-	flag := strings.Join(args[2:], "")
+	flag := strings.Join(args[2:], "") // empty if there is no third argument
 	switch flag {
 	case "":
 	case "last":
@@ -133,6 +134,7 @@ func (c *compiler) compileSet(args []string, ctx blockContext) (*model.SnippetSe
 
 	name := variableName(args[0])
 	resolved := c.reader.snippetVariables[name]
+	// Only a variable that a snippet has defined may be set, or $args outside of an auth snippet.
 	if name != "" && strings.HasPrefix(resolved, model.SetVariablePrefix) {
 		name = resolved
 	} else if name != "args" || ctx.isAuth() {
@@ -147,7 +149,7 @@ func (c *compiler) compileSet(args []string, ctx blockContext) (*model.SnippetSe
 func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
 	isGeo := d.Name == "geo"
 	args := d.Args
-	if isGeo && len(args) == 1 {
+	if isGeo && len(args) == 1 { // geo looks up the client's address unless it names another source
 		args = []string{"$remote_addr", args[0]}
 	}
 	if len(args) != 2 {
@@ -160,6 +162,7 @@ func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
 		return errInvalidArguments
 	}
 
+	// Named groups in the regex keys define variables, which the values of the map may use.
 	c.reader.defineVariables(keysAsArguments(d.Block))
 	source, err := c.reader.parseTemplate(args[0])
 	if err != nil {
@@ -196,11 +199,11 @@ func keysAsArguments(entries []nginxconf.Directive) []nginxconf.Directive {
 	return directives
 }
 
-// compileMapEntry adds one entry of a "map" or "geo" block to variableMap. A regex must not need backtracking, because
-// evaluating a variable has no way to fail.
+// compileMapEntry adds one entry of a "map" or "geo" block to variableMap. It rejects a regex that needs backtracking,
+// because such a match can fail, and evaluating a variable cannot report an error.
 func (c *compiler) compileMapEntry(variableMap *model.VariableMap, entry nginxconf.Directive, isGeo bool) error {
 	key := entry.Name
-	if key == "volatile" && len(entry.Args) == 0 {
+	if key == "volatile" && len(entry.Args) == 0 { // "volatile" is a flag of the map, not an entry
 		return nil
 	}
 	if len(entry.Args) != 1 || entry.HasBlock || key == "include" {
@@ -236,6 +239,7 @@ func (c *compiler) compileMapEntry(variableMap *model.VariableMap, entry nginxco
 		pattern := model.MapPattern{Pattern: regexp.MustCompile(regex.String()), Result: result}
 		variableMap.Patterns = append(variableMap.Patterns, pattern)
 	default:
+		// A plain key matches in any case. A leading backslash only escapes a special first character.
 		variableMap.Exact[strings.ToLower(strings.TrimPrefix(key, `\`))] = result
 	}
 	return nil

@@ -79,7 +79,7 @@ func parseStream(protocol model.Protocol, key, value string) (model.Stream, erro
 
 	servicePort, err := strconv.Atoi(parts[1])
 	switch {
-	case err != nil:
+	case err != nil: // the port is given by name
 		stream.PortName = parts[1]
 	case servicePort < 1 || servicePort > math.MaxUint16:
 		return stream, errMalformed
@@ -87,6 +87,7 @@ func parseStream(protocol model.Protocol, key, value string) (model.Stream, erro
 		stream.ServicePort = uint16(servicePort)
 	}
 
+	// The first ":PROXY" expects a PROXY protocol header from clients, and the second sends one to the backends.
 	if protocol == model.TCP {
 		stream.AcceptProxyProtocol = len(parts) >= 3 && strings.EqualFold(parts[2], "PROXY")
 		stream.SendProxyProtocol = len(parts) == 4 && strings.EqualFold(parts[3], "PROXY")

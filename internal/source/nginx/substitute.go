@@ -33,7 +33,7 @@ func (c *compiler) compileSubFilter(block *model.Snippet, d nginxconf.Directive)
 		filter.Pairs = append(filter.Pairs, model.SubFilterPair{From: from, To: to})
 	case d.Name == "sub_filter_types" && len(d.Args) > 0:
 		types := strings.ToLower(strings.Join(d.Args, " "))
-		filter.Types = append(filter.Types, "text/html")
+		filter.Types = append(filter.Types, "text/html") // nginx always filters this type
 		filter.Types = append(filter.Types, strings.Fields(types)...)
 	case d.Name == "sub_filter_once" && (isOn || isDirectiveOff(d)):
 		filter.Once = &isOn

@@ -52,6 +52,7 @@ func (r *reader) parseTemplate(text string) (model.Template, error) {
 	var template model.Template
 	rest := text
 	for rest != "" {
+		// Consume the literal text up to the next "$", if there is any.
 		literalEnd := strings.IndexByte(rest, '$')
 		if literalEnd < 0 {
 			literalEnd = len(rest)
@@ -83,7 +84,8 @@ func (r *reader) resolveVariable(name string) (string, bool) {
 	if resolved, ok := r.snippetVariables[name]; ok {
 		return resolved, true
 	}
-	// In nginx, this prefix means a response header of the backend. In a model.Template, it means the auth server.
+	// In nginx, upstream_http_ means a response header of the backend. A model.Template calls that sent_http_, because it
+	// uses upstream_http_ for the response of the auth server.
 	if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
 		return "sent_http_" + header, true
 	}

@@ -74,7 +74,7 @@ func (r *reader) readClientAuth() *model.ClientAuth {
 	case model.ClientAuthRequired, model.ClientAuthOff, model.ClientAuthOptional, model.ClientAuthOptionalNoCA:
 		auth.Mode = mode
 	case "":
-	default: // includes "Off", because only the exact spelling may let more clients in
+	default: // even "Off" ends up here, because only the exact spelling may let more clients in
 		r.reportHint("auth-tls-verify-client", "clients need a certificate; write one of on, off, optional, optional_no_ca")
 	}
 
@@ -129,6 +129,7 @@ func (r *reader) readClientAuthErrorPage() string {
 		return page
 	}
 
+	// A value that ingress-nginx rejects makes the Ingress fail closed. Any other unusable value is only reported.
 	if r.isValidationEnabled() && !localErrorPagePattern.MatchString(page) {
 		r.failClosed("auth-tls-error-page", "ingress-nginx refuses this value without --enable-annotation-validation=false")
 	} else {
@@ -161,6 +162,7 @@ func (r *reader) readBackendTLS() *model.BackendTLS {
 				r.reportHint(name, "it has no effect without proxy-ssl-secret")
 			}
 		}
+		// Verification needs the CAs from the Secret. A taken-over class goes on without it, as ingress-nginx does.
 		if backend.Verify && r.class != nil {
 			r.reportHint("proxy-ssl-verify", "it has no effect without proxy-ssl-secret, so backends are not verified")
 		} else if backend.Verify {
@@ -189,6 +191,7 @@ func (r *reader) readBackendTLS() *model.BackendTLS {
 	if ok {
 		return backend
 	}
+	// The Secret's name is malformed. Only minato's own classes go on without it, and only if they verify nothing.
 	if backend.Verify || r.class != nil {
 		r.failClosed("proxy-ssl-secret", secretNameAdvice)
 	} else {

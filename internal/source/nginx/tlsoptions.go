@@ -108,9 +108,11 @@ func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.C
 	words := strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
 
 	var allowed, banned model.CipherSuites
+	// allowed and banned are bit sets. "-" removes suites that a later word may add again; "!" bans them for good.
 	var unknown []string
 	for _, word := range words {
-		// Drop @STRENGTH, which only sorts, and @SECLEVEL, because no level excludes a usable suite for all keys.
+		// Drop the suffixes @STRENGTH and @SECLEVEL. The first only sorts. The second can be ignored, because no level
+		// excludes a usable suite for all keys.
 		word, _, _ = strings.Cut(word, "@")
 		matched := matchCipherSuites(strings.TrimLeft(word, "!+-")) & usable
 		switch {
@@ -161,7 +163,7 @@ func matchCipherSuites(word string) model.CipherSuites {
 	for i, suite := range model.KnownCipherSuites {
 		lacksKeyword := func(keyword string) bool { return !hasKeyword(suite, keyword) }
 		if !slices.ContainsFunc(keywords, lacksKeyword) {
-			matched |= 1 << i
+			matched |= 1 << i // bit i stands for KnownCipherSuites[i]
 		}
 	}
 	return matched
@@ -175,7 +177,7 @@ func hasKeyword(suite model.CipherSuite, keyword string) bool {
 		return true
 	case "ECDSA", "AES", "AES128", "AES256", "CHACHA20":
 		return strings.Contains(suite.Name, keyword)
-	case "aECDSA", "aRSA": // "RSA" alone means the key exchange without forward secrecy
+	case "aECDSA", "aRSA": // The "a" means authentication. "RSA" alone means the key exchange without forward secrecy.
 		return strings.Contains(suite.Name, keyword[1:])
 	case "AESGCM":
 		return strings.Contains(suite.Name, "GCM")

@@ -28,6 +28,7 @@ func (g *GlobalConfig) readTrustedProxies(keys *reader) {
 	proxyProtocol := readClientIPKey("use-proxy-protocol")
 
 	g.TrustedProxies = model.TrustedProxies{
+		// By default, every IPv4 address is trusted.
 		Ranges:              []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)},
 		ProxyProtocol:       proxyProtocol,
 		UseRealIP:           trustForwarded || (realIP && !proxyProtocol),
@@ -137,7 +138,7 @@ func (g *GlobalConfig) loadHeaders(keys *reader, key string) (headers []model.He
 	data, refused := g.loadConfigMap("key "+key, configMap)
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		if strings.EqualFold(name, "Connection") || strings.EqualFold(name, "Upgrade") {
-			continue // WebSockets work without them
+			continue // the proxy sets these two headers itself for WebSockets
 		}
 		if !headerNamePattern.MatchString(name) || connectionHeaders.MatchString(name) {
 			keys.reportProblem(key, "minato cannot set header %q", name)

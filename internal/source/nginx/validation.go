@@ -137,9 +137,11 @@ func (r *reader) reportRejectedValues() {
 		if value == "" || rule.accepts(value) || r.isUnusedAuthAnnotation(name) {
 			continue
 		}
+		// A canary does not use this annotation, so it matters only if ingress-nginx drops the whole Ingress.
 		if rule.reaction != reactionDropIngress && r.isInheritedByCanary(name) {
 			continue
 		}
+		// ingress-nginx only ignores the value, and minato already has a finding about it.
 		if rule.reaction == reactionIgnoreValue && slices.Contains(r.reportedNames, name) {
 			continue
 		}
