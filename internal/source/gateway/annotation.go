@@ -38,6 +38,7 @@ type parsedAnnotations struct {
 var sourceRangesLookalike = regexp.MustCompile(`(?i)(load.?balancer|lb).?source.?ranges?$`)
 
 // readAnnotations parses the annotations in metadata and spec.infrastructure. It returns nil if none is relevant.
+// restrictsAccess reports whether an annotation asks some other controller to restrict access.
 func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, value string) bool) *parsedAnnotations {
 	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
 
@@ -49,11 +50,14 @@ func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, val
 		rawSourceRanges:  strings.TrimSpace(cmp.Or(infrastructure[rangesKey], metadata[rangesKey])),
 	}
 
+	// The annotations in spec.infrastructure are meant for the Gateway's Service.
 	_, ignoredForService := annotation.Parse("Service", infrastructure)
 	if len(ignored)+len(ignoredForService) > 0 {
 		parsed.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
 	}
 
+	// Collect the restrictions that minato cannot enforce. A misspelled source ranges annotation is one of them, unless
+	// the correct annotation has the same value.
 	for _, annotations := range []map[string]string{metadata, infrastructure} {
 		for key, value := range annotations {
 			misspelled := key != rangesKey && sourceRangesLookalike.MatchString(key) && u.GetKind() == model.KindGateway

@@ -30,6 +30,7 @@ func (j *join) commitRoute(exists bool) {
 		return
 	}
 
+	// Gateways and policies read this route through its groups, so they must be joined again.
 	j.graph.invalidateAll(groups)
 	j.countAttachedRoutes(old.Listeners(), -1)
 	j.countAttachedRoutes(route.Listeners(), +1)
@@ -64,10 +65,12 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 		return route, nil
 	}
 
+	// With TakeOverAll, the routes of other controllers are joined too, but with fewer checks.
 	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.out.Gateway(p.Gateway)) }
 	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(route.Parents, isMinatoParent)
 
 	routeFindings := ptr.Deref(j.route.findings, findings{})
+	// Clipped, so that appending never changes the stored findings.
 	resolver.unresolved = slices.Clip(routeFindings.unresolved)
 	route.Rules = resolver.resolveRules(route.Rules)
 	j.failRestrictedRules(route.Rules, &routeFindings)
@@ -106,6 +109,8 @@ func (j *join) attachToParents(route *model.Route, resolver *backendResolver) []
 		accepting, refusals[i] = j.findAcceptingListeners(status, parent)
 		for _, l := range accepting {
 			status.Attachments = append(status.Attachments, l.toAttachment())
+			// The Gateway finds its TCP and UDP routes through a group. For all other routes, the proxy itself connects to the
+			// backends, unless the listener passes TLS through.
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
 				resolver.groups = append(resolver.groups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: parent.gateway})
 			} else if !l.passthrough {
@@ -125,9 +130,9 @@ func (j *join) routeConditions(routeFindings findings, refusal *problem, unresol
 	case refusal != nil:
 		conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	case len(dropped) == 0: // fully accepted
-	case len(dropped) == len(j.route.rules):
+	case len(dropped) == len(j.route.rules): // all rules are dropped
 		conditions[0] = j.newCondition(model.Accepted, false, dropped[0].reason, dropped.String())
-	default:
+	default: // some rules are dropped
 		conditions = append(conditions, j.newCondition(string(v1.RouteConditionPartiallyInvalid), true,
 			string(v1.RouteReasonUnsupportedValue), "Dropped Rule "+dropped.String()))
 	}
@@ -145,17 +150,17 @@ func (j *join) lookupParent(ref model.ParentRef) *routeParent {
 	switch {
 	case v == nil:
 		return &routeParent{unservedReason: fmt.Sprintf("there is no %s", ref.ObjectRef)}
-	case v.parent == nil && v.listenerSet == nil:
+	case v.parent == nil && v.listenerSet == nil: // a Gateway whose join has panicked
 		return &routeParent{unservedReason: fmt.Sprintf("%s is set aside", ref.ObjectRef)}
-	case v.parent == nil:
+	case v.parent == nil: // a ListenerSet that no Gateway has joined
 		return &routeParent{unservedReason: fmt.Sprintf("the Gateway of %s does not exist", ref.ObjectRef)}
 	default:
 		return v.parent
 	}
 }
 
-// findAcceptingListeners returns the listeners of a parent that accept the route, or the reason why none does. In the
-// latter case it may also set status.NamespaceRefused.
+// findAcceptingListeners returns the listeners of a parent that accept the route, or the reason why none does. If none
+// does because of allowedRoutes, status.NamespaceRefused says whether a listener refused the route's namespace.
 func (j *join) findAcceptingListeners(status *model.RouteParent, parent *routeParent) ([]listenerSummary, *problem) {
 	ref := status.Ref
 	protocolMatches := func(l listenerSummary) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
@@ -164,6 +169,7 @@ func (j *join) findAcceptingListeners(status *model.RouteParent, parent *routePa
 	var reasons []string
 	var namespaceRefused bool
 	for _, l := range parent.listeners {
+		// Skip the listeners that the parentRef does not select by sectionName and port.
 		if (ref.Section != "" && ref.Section != l.ref.Name) || (ref.Port != 0 && ref.Port != l.port) {
 			continue
 		}
@@ -185,6 +191,7 @@ func (j *join) findAcceptingListeners(status *model.RouteParent, parent *routePa
 		}
 	}
 
+	// If no listener accepts the route, report the listeners that came closest to accepting it.
 	switch {
 	case len(accepting) > 0:
 		return accepting, nil

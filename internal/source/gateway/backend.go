@@ -24,7 +24,8 @@ func (j *join) lookupService(name model.ServiceName) *model.Service {
 	return j.Service(name)
 }
 
-// resolveRules returns a copy of the rules in which every backend has an Upstream or a Problem.
+// resolveRules returns a copy of the rules in which every backend has an Upstream or a Problem. Backends, auth servers
+// and mirrors are all copied first, because the input belongs to the stored route.
 func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRule {
 	rules = slices.Clone(rules)
 	for i := range rules {
@@ -92,7 +93,7 @@ func (b *backendResolver) findServicePort(backend *model.RouteBackend) (model.Po
 	switch {
 	case svc == nil:
 		return model.Port{}, problemf(v1.RouteReasonBackendNotFound, "there is no %s", target)
-	case svc.Type == model.TypeExternalName: // it could point at any host (CVE-2021-25740)
+	case svc.Type == model.TypeExternalName: // an ExternalName could point at any host (CVE-2021-25740)
 		return model.Port{}, problemf(v1.RouteReasonInvalidKind, "%s has the type ExternalName, which cannot be a "+
 			"backend; name a Service with a selector or with EndpointSlices", target)
 	}
@@ -107,6 +108,7 @@ func (b *backendResolver) findServicePort(backend *model.RouteBackend) (model.Po
 			strings.ToUpper(protocol.String()), backend.Port)
 	}
 
+	// The port exists, but it fails closed if the Service has a restriction that minato cannot enforce.
 	port := svc.Ports[i]
 	restricted := b.findServiceRestrictions(svc)
 	return port, restricted.failClosedProblem(port.Name)
@@ -125,7 +127,7 @@ func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model
 	portUsesHTTP2 := slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, appProtocol)
 	isHTTP2 := b.Ref.Kind == model.KindGRPCRoute || (isHTTP && portUsesHTTP2)
 	if isHTTP2 {
-		upstream.Protocol = model.GRPC
+		upstream.Protocol = model.GRPC // this value stands for any HTTP/2 without TLS
 	}
 
 	policy := b.findTLSPolicy(backend.Service, port.Name)
@@ -152,7 +154,7 @@ func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model
 func (b *backendResolver) findTLSPolicy(service model.ServiceName, portName string) *backendTLS {
 	policies := b.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
 
-	// The policies find their ancestor Gateways through this group.
+	// Add the route to the Service's group of TLS routes. The policies find their ancestor Gateways through that group.
 	routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: service}
 	if len(policies) > 0 && !slices.Contains(b.groups, routes) {
 		b.groups = append(b.groups, routes)

@@ -36,16 +36,16 @@ type listenerClaims struct {
 	byHost map[hostKey]*listener
 }
 
-// markConflicts marks the listeners whose traffic cannot be told apart. If they belong to the same Gateway or
-// ListenerSet, all of them lose. Otherwise the earlier list wins. It wins even while its listener lacks a certificate,
-// so that nobody can take over the hostname in the meantime.
+// markConflicts marks the listeners whose traffic cannot be told apart. Each list holds the listeners of one Gateway or
+// ListenerSet. Within a list, all conflicting listeners lose. Between lists, the earlier list wins, even while its
+// listener lacks a certificate, so that nobody can take over the hostname in the meantime.
 func markConflicts(lists []*listenerList) {
 	claims := listenerClaims{byPort: map[portKey]*listener{}, byHost: map[hostKey]*listener{}}
 	for _, list := range lists {
 		// Check against the earlier lists.
 		var candidates []*listener
 		for _, l := range list.items {
-			if l.Protocol.RouteKinds() == nil {
+			if l.Protocol.RouteKinds() == nil { // an unsupported protocol claims nothing
 				continue
 			}
 			portOwner := claims.byPort[l.portKey()]
@@ -56,7 +56,8 @@ func markConflicts(lists []*listenerList) {
 			}
 		}
 
-		// Check within this list. Comparing all pairs is fine, because a list has at most 64 listeners.
+		// Check within this list, and claim the ports and hostnames against later lists. Comparing all pairs is fine, because
+		// a list has at most 64 listeners.
 		for _, l := range candidates {
 			for _, other := range candidates {
 				l.conflict = cmp.Or(l.conflict, conflictBetween(l, other))
@@ -80,6 +81,7 @@ func conflictBetween(l, other *listener) *problem {
 		return nil
 	}
 
+	// Listeners can share a port only if the proxy can tell them apart by hostname, which rules out TCP and UDP.
 	compatible := l.Protocol == other.Protocol || (l.usesTLS() && other.usesTLS())
 	if !compatible || !l.Protocol.IsProxied() {
 		return problemf(v1.ListenerReasonProtocolConflict, "%s has port %d for the protocol %s", other.Ref, l.Port,
@@ -91,8 +93,8 @@ func conflictBetween(l, other *listener) *problem {
 	return nil
 }
 
-// markOverlaps finds the listeners on the same port whose wildcard or empty hostname covers the hostname of the TLS
-// listener l. It marks both sides as overlapping.
+// markOverlaps finds the listeners on l's port whose wildcard or empty hostname also matches l's hostname. It marks
+// both sides as overlapping. It does nothing unless l uses TLS.
 func (c listenerClaims) markOverlaps(l *listener) {
 	if !l.usesTLS() || l.conflict != nil || l.Hostname == "" {
 		return
@@ -109,6 +111,7 @@ func (c listenerClaims) markOverlaps(l *listener) {
 
 		other := c.byHost[hostKey{l.portKey(), wildcard}]
 		if other != nil && other.conflict == nil {
+			// Each side remembers only its first overlap. The empty hostname is shown as "every name".
 			l.overlappingHost = cmp.Or(l.overlappingHost, wildcard, "every name")
 			other.overlappingHost = cmp.Or(other.overlappingHost, l.Hostname)
 		}

@@ -40,7 +40,7 @@ func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, policy *model.RoutePo
 		case f.Type == v1.HTTPRouteFilterExtensionRef && f.ExtensionRef != nil:
 			kind := qualifiedKind(string(f.ExtensionRef.Group), string(f.ExtensionRef.Kind))
 			r.failRule(problemf(v1.RouteReasonInvalidKind, "minato does not have the filter %s %s", kind, f.ExtensionRef.Name))
-		case seen[f.Type]:
+		case seen[f.Type]: // only the two filter types above may be repeated
 			r.failRule(problemf(v1.RouteReasonIncompatibleFilters, "the filter %s appears twice", f.Type))
 		case f.Type == v1.HTTPRouteFilterRequestHeaderModifier && f.RequestHeaderModifier != nil:
 			policy.RequestHeaders = r.readHeaderFilter(f.RequestHeaderModifier)
@@ -83,6 +83,7 @@ func mayRequireAuth(api []v1.HTTPRouteFilter) bool {
 // extractHostHeader moves a change of the Host header from policy.RequestHeaders to policy.Host, because Host is not
 // an ordinary header. If policy.Host is already set, it keeps its value.
 func (r *ruleReader) extractHostHeader(policy *model.RoutePolicy) {
+	// The callback returns true for every change of Host, which removes it from the list.
 	policy.RequestHeaders = slices.DeleteFunc(policy.RequestHeaders, func(h model.Header) bool {
 		switch {
 		case !strings.EqualFold(h.Name, "Host"):
@@ -189,6 +190,7 @@ func (r *ruleReader) readPathModifier(api *v1.HTTPPathModifier, matches []model.
 		change = model.PathModifier{Prefix: true, Value: *api.ReplacePrefixMatch}
 	}
 
+	// The new path may lack its leading slash or be empty, so add the slash for the check.
 	r.checkPath("/" + strings.TrimPrefix(change.Value, "/"))
 	return &change
 }
@@ -222,7 +224,7 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 		httpConfig.Path = "/" + httpConfig.Path
 	}
 
-	// A trailing slash is kept, as in Envoy. Authelia treats everything after it as the client's path.
+	// The prefix keeps a trailing slash, as in Envoy. Authelia treats everything after the prefix as the client's path.
 	filter := &model.AuthFilter{
 		Prefix:            httpConfig.Path,
 		AfterHeaderFilter: afterHeaderFilter,

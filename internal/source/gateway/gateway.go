@@ -17,6 +17,7 @@ import (
 func (j *join) commitClass(exists bool) {
 	var class *model.GatewayClass
 	if exists {
+		// Depend on the Gateways of this class, so that InUse stays up to date.
 		gateways := newObjectRef(groupGateways, "", j.Ref.Name)
 		j.dependOn(gateways)
 		class = &model.GatewayClass{
@@ -24,6 +25,7 @@ func (j *join) commitClass(exists bool) {
 			Controller: string(j.class.ControllerName),
 			InUse:      len(j.graph.groupMembers[gateways]) > 0,
 		}
+		// j.Class, if set, restricts this process to a single one of minato's classes.
 		class.Served = class.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
 		if class.Served {
 			class.Conditions = j.classConditions()
@@ -75,6 +77,7 @@ func (j *join) commitGateway(exists bool) {
 		g = j.joinGateway()
 		reuseUnchangedListeners(g, j.out.Gateway(name))
 	} else {
+		// Leave all groups, and detach the routes of the Gateway and of its ListenerSets.
 		j.graph.setGroups(j.vertex)
 		j.setParent(j.vertex, nil)
 		for set := range listenerSets {
@@ -125,6 +128,7 @@ func (j *join) joinGateway() *model.Gateway {
 		g.Served = class.Served
 	}
 
+	// If the Gateway is not served, only record the reason for the routes that name it or one of its ListenerSets.
 	g.Served = g.Served || j.TakeOverAll
 	if !g.Served {
 		for _, v := range append(listenerSets, j.vertex) {
@@ -134,6 +138,7 @@ func (j *join) joinGateway() *model.Gateway {
 		return g
 	}
 
+	// With TakeOverAll, the Gateways of other controllers are joined too, but with fewer checks.
 	j.forOtherController = j.TakeOverAll && !isMinatoGateway(g)
 	refusal := j.readSettings(g, class)
 	gatewayListeners := j.joinListeners(g, listenerSets, refusal)
@@ -221,6 +226,7 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 		switch {
 		case addrType == string(v1.IPAddressType) && err == nil:
 			g.Addresses = append(g.Addresses, addr.Unmap())
+		// An IP address without a value is allowed, and is skipped.
 		case addrType != string(v1.IPAddressType) || api.Value != "":
 			refusals.add(problemf(v1.GatewayReasonUnsupportedAddress,
 				"address %q of type %s is not supported; give an IP address, or none", api.Value, addrType))
@@ -238,6 +244,7 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 		refusals.add(problemf(v1.GatewayReasonInvalidParameters, "GatewayClass %s is not accepted", g.Class))
 	}
 
+	// Another controller may support what minato refuses, so its Gateways are never refused.
 	if j.forOtherController || len(refusals) == 0 {
 		return nil
 	}
@@ -292,6 +299,7 @@ func (j *join) gatewayConditions(g *model.Gateway, listeners *listenerList, refu
 	if refusal != nil {
 		accepted = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	} else if invalid := listeners.describeInvalid(); invalid != "" {
+		// The Gateway stays accepted as long as at least one listener is valid.
 		anyValid := slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool { return l.Valid })
 		accepted = j.newCondition(model.Accepted, anyValid, string(v1.GatewayReasonListenersNotValid),
 			invalid+ignoredSuffix(ignored))

@@ -62,8 +62,8 @@ type Graph struct {
 type vertex struct {
 	*Object
 	deleted      bool
-	dependencies []model.ObjectRef
-	groups       []model.ObjectRef
+	dependencies []model.ObjectRef // objects and groups that the last join has read
+	groups       []model.ObjectRef // groups that this object is a member of
 
 	parent      *routeParent // set for a Gateway or ListenerSet
 	tlsSettings *backendTLS  // set for a BackendTLSPolicy
@@ -112,11 +112,13 @@ func NewGraph() *Graph {
 
 // Set adds or replaces the object with the given reference. A nil object deletes it.
 func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
+	// Routes are numerous, so they share equal statuses and parentRefs to save memory.
 	if obj != nil && obj.route != nil {
 		obj.reported = g.interned.statuses.intern(obj.reported)
 		obj.route.parents = g.interned.parentRefs.intern(obj.route.parents)
 		if g.objects[ref] != nil {
-			// The status writer detects changes by pointer. It must also notice when somebody restores an old status.
+			// Give an updated route a status pointer of its own. The status writer detects changes by pointer, and would
+			// otherwise miss that somebody has restored an old status.
 			obj.reported = new(*obj.reported)
 		}
 	}
@@ -125,10 +127,12 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	switch {
 	case obj == nil && v == nil:
 		return
+	// Deleted: the vertex is only marked here, because its join must still remove it from the snapshot.
 	case obj == nil:
 		g.changedStatuses[ref] = nil
 		v.deleted = true
 		g.setGroups(v)
+	// Only the status has changed, so nothing needs to be joined again.
 	case v != nil && !v.deleted && sameSpec(v.Object, obj):
 		obj.spec = v.spec // keep only one copy in memory
 		g.changedStatuses[ref] = obj.reported
@@ -148,7 +152,8 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 		}
 	}
 
-	// These kinds have no join of their own. Only their dependents are joined again.
+	// ListenerSets, ReferenceGrants and third-party policies have no join of their own. Only their dependents are joined
+	// again.
 	if v.listenerSet != nil || v.grant != nil || v.thirdParty != nil {
 		v.parent = nil // a ListenerSet may refer to another Gateway now
 		g.Invalidate(ref)
@@ -160,13 +165,14 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	g.markStale(v)
 }
 
-// staticGroups returns the dependency groups that follow from the spec alone. It returns nil, as opposed to an empty
-// slice, for the kinds whose groups are left to their join.
+// staticGroups returns the dependency groups that follow from the spec alone. A nil result means that the object's join
+// computes its groups. An empty result means that the object belongs to no group.
 func (s *spec) staticGroups() []model.ObjectRef {
 	var groups []model.ObjectRef
 	switch {
 	case s.grant != nil:
 		groups = append(groups, newObjectRef(groupGrants, "", s.Ref.Namespace))
+		// A grant for another API group may admit third-party policies from other namespaces.
 		isThirdParty := func(from v1.ReferenceGrantFrom) bool { return from.Group != model.GatewayGroup }
 		if slices.ContainsFunc(s.grant.From, isThirdParty) {
 			groups = append(groups, newObjectRef(groupSelectors, "", s.Ref.Namespace))
@@ -194,14 +200,14 @@ func (g *Graph) Invalidate(ref model.ObjectRef) {
 		g.markStale(v)
 	}
 
-	// Few objects are the target of a third-party policy, so the thousands of others do not record a dependency on
-	// their policy group. Instead, the target is derived from the name of the group.
+	// If ref is a group of third-party policies, their target must be joined again too. The target is derived from the
+	// group's name. Otherwise thousands of objects would each have to record a dependency on a mostly empty group.
 	targetKind, ok := strings.CutPrefix(ref.Kind, groupThirdPartyPrefix)
 	if !ok {
 		return
 	}
 	target := model.ObjectRef{Kind: targetKind, ObjectName: ref.ObjectName}
-	if targetKind == KindService {
+	if targetKind == KindService { // Services are not vertices, so invalidate the objects that use the Service
 		g.Invalidate(target)
 	} else if v := g.objects[target]; v != nil && (v.route != nil || v.gateway != nil) {
 		g.markStale(v)
@@ -271,6 +277,7 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 		out.Reported, _ = putIfChanged(out.Reported, ref, status)
 	}
 
+	// Update the set of ConfigMaps that at least one object still depends on.
 	for name := range g.changedConfigMaps {
 		if len(g.dependents[model.ObjectRef{Kind: KindConfigMap, ObjectName: name}]) > 0 {
 			out.ConfigMaps = out.ConfigMaps.Set(name, true)
@@ -290,6 +297,7 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 // the snapshot. Keeping its last version would be unsafe, because that may rely on a revoked ReferenceGrant.
 func (g *Graph) rejoinObject(j *join) {
 	v := j.vertex
+	// Forget the old dependencies. The join records the current ones through dependOn.
 	for _, ref := range v.dependencies {
 		g.dependents.remove(ref, v)
 		j.markConfigMapChanged(ref)

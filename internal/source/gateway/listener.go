@@ -111,7 +111,8 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 		return
 	}
 
-	// Another controller may get its certificates from elsewhere.
+	// usable means that the listener has a valid certificate. A Gateway of another controller needs no certificateRefs,
+	// because that controller may get its certificates from elsewhere.
 	usable := j.forOtherController && len(api.CertificateRefs) == 0
 	if len(api.CertificateRefs) == 0 && !usable {
 		l.unresolved.add(problemf(invalidReason, "it needs a certificate; name a Secret in tls.certificateRefs"))
@@ -181,13 +182,14 @@ func (ls *listenerList) setConditions(gatewayRefusal *problem) {
 
 		conflicted := owner.newCondition(string(v1.ListenerConditionConflicted), false,
 			string(v1.ListenerReasonNoConflicts), "no other listener has its port and hostname")
-		reason := string(v1.ListenerReasonInvalid)
+		reason := string(v1.ListenerReasonInvalid) // the reason for Programmed=False, if the listener is invalid
 		if l.conflict != nil {
 			conflicted = owner.newCondition(conflicted.Type, true, l.conflict.reason, l.conflict.message)
 			reason = l.conflict.reason
 		}
 
 		l.Conditions = model.Conditions{accepted, owner.resolvedRefsCondition(l.unresolved), conflicted}
+		// incomplete has two causes. If the listener allows some route kind, the cause is a missing certificate.
 		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && gatewayRefusal == nil && refusal == nil
 
 		message := l.invalidReason()

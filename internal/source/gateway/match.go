@@ -32,7 +32,7 @@ func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatc
 	matchType := stringOr(path.Type, matchPrefix)
 	switch matchType {
 	case matchExact, matchPrefix:
-		if matchType == matchExact {
+		if matchType == matchExact { // the zero Type already means a prefix
 			match.Type = model.PathExact
 		}
 		ok = r.checkPath(match.Path)
@@ -47,6 +47,7 @@ func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatc
 		r.failUnsupported("a path cannot be matched by the type %s", matchType)
 	}
 
+	// Read the other conditions even if one is invalid, because widenMatch keeps the valid ones.
 	for _, header := range api.Headers {
 		name := strings.ToLower(string(header.Name))
 		valid := r.addValueMatch(&match.Headers, name, header.Value, stringOr(header.Type, matchExact))
@@ -60,8 +61,8 @@ func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatc
 	return match, ok
 }
 
-// widenMatch makes an invalid match select at least the requests that it was meant for, by replacing an invalid path
-// regex with its literal prefix. Invalid header and query conditions have already been left out. It reports whether
+// widenMatch makes an invalid match select at least the requests that it was meant for. It replaces an invalid path
+// regex by its literal prefix; the caller has already left out invalid header and query conditions. It reports whether
 // the result is usable.
 func widenMatch(match *model.RouteMatch) bool {
 	if match.Type != model.PathRegex || match.Regexp != nil {
@@ -69,6 +70,7 @@ func widenMatch(match *model.RouteMatch) bool {
 	}
 
 	prefix := strings.TrimPrefix(match.Path, "^")
+	// Cut the expression at its first special character.
 	if end := strings.IndexAny(prefix, `\.+*?()|[]{}^$`); end >= 0 {
 		if strings.Contains("*?{", prefix[end:end+1]) { // a quantifier can make the previous character optional
 			end = max(0, end-1)
@@ -101,6 +103,7 @@ func (r *ruleReader) readGRPCMatch(api v1.GRPCRouteMatch) (match model.RouteMatc
 	methodMatch := ptr.Deref(api.Method, v1.GRPCMethodMatch{})
 	service := stringOr(methodMatch.Service, "")
 	method := stringOr(methodMatch.Method, "")
+	// Start with a prefix match on the service. It stays as it is if no method is given.
 	match = model.RouteMatch{Path: "/" + service, ServiceLength: len(service), MethodLength: len(method)}
 
 	matchType := stringOr(methodMatch.Type, matchExact)
@@ -111,7 +114,7 @@ func (r *ruleReader) readGRPCMatch(api v1.GRPCRouteMatch) (match model.RouteMatc
 	case matchType != matchExact:
 		r.failUnsupported("a method cannot be matched by the type %s", matchType)
 		return match, false
-	case method != "" && service == "":
+	case method != "" && service == "": // this method of any service
 		match.Type = model.PathRegex
 		match.Path = "/[^/]+/" + regexp.QuoteMeta(method)
 	case method != "":
@@ -171,6 +174,7 @@ func (r *ruleReader) addValueMatch(matches *[]model.ValueMatch, name, value, kin
 // compileRegex compiles an RE2 expression that must match the whole value, as in Envoy. On an error it fails the rule
 // and returns nil. name is the header or query parameter being matched, or empty for a path.
 func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
+	// The size limit applies to all expressions of the route together. Once it is exceeded, stop adding.
 	if r.regexSize <= regexsize.Max {
 		r.regexSize += regexsize.Estimate(expression)
 	}

@@ -120,20 +120,21 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 		s.listenerSet, err = decodeSpec[v1.ListenerSetSpec](u, s)
 	case model.KindReferenceGrant:
 		s.grant, err = decodeSpec[v1.ReferenceGrantSpec](u, s)
-		return &Object{spec: s}, err
+		return &Object{spec: s}, err // a ReferenceGrant has no status
 	case model.KindBackendTLSPolicy:
 		s.policy, err = decodeSpec[v1.BackendTLSPolicySpec](u, s)
 	default:
 		s.route, err = readRoute(u, s)
 	}
 
+	// An unknown field may come from a newer Gateway API version, and may restrict access.
 	if s.UnknownFields != "" && (s.gateway != nil || s.listenerSet != nil) {
 		s.newerRestrictions = newerFieldRestrictions(u)
 	}
 	return &Object{spec: s, reported: readStatus(u, ref.Namespace)}, err
 }
 
-// decodeSpec decodes the spec field of an object. Unknown fields are not an error; they are recorded in s.Unknown.
+// decodeSpec decodes the spec field of an object. Unknown fields are no error; they are recorded in s.UnknownFields.
 func decodeSpec[T any](u *unstructured.Unstructured, s *spec) (*T, error) {
 	var wrapper struct {
 		Spec T `json:"spec"`

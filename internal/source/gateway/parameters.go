@@ -103,8 +103,8 @@ func (j *join) readParameters(g *model.Gateway, ref *v1.LocalParametersReference
 	class := j.lookupObject(newObjectRef(model.KindGatewayClass, "", g.Class))
 	sources := j.classParameters(class)
 
-	// A Gateway in the namespace of the class's ConfigMap is not a tenant, because its owner could edit that ConfigMap
-	// too.
+	// The Gateway's owner is a tenant, and may set fewer keys, unless the Gateway is in the namespace of the class's
+	// ConfigMap. In that case the owner could edit the class's ConfigMap anyway.
 	isTenant := len(sources.configMaps) == 0 || sources.configMaps[0].Name.Namespace != j.Ref.Namespace
 	if ref != nil {
 		kind := qualifiedKind(string(ref.Group), string(ref.Kind))
@@ -123,8 +123,9 @@ func (j *join) readParameters(g *model.Gateway, ref *v1.LocalParametersReference
 		return refusals
 	}
 
-	// A running Gateway must not stop while the ConfigMap of a new parametersRef is fetched, so it keeps its old
-	// parameters. But a tenant's trusted proxies are dropped as soon as the Gateway is open to other namespaces.
+	// The Gateway is running, and the ConfigMap of a new parametersRef is still being fetched. Keep the old parameters, so
+	// that the Gateway does not stop. But once the Gateway is open to other namespaces, the class's trusted proxies
+	// replace those that a tenant has chosen.
 	classProxies := config.TrustedProxies
 	g.Parameters = old.Parameters
 	if g.Parameters != nil && isTenant && j.allowsOtherNamespaces() {

@@ -35,6 +35,7 @@ func (s *spec) serviceTargets() (targets []model.PolicyTarget) {
 // commitPolicy writes the BackendTLSPolicy to the snapshot, or removes it.
 func (j *join) commitPolicy(exists bool) {
 	var policy *model.BackendTLSPolicy
+	// Without a join result, routes that still find the policy must fail rather than connect without TLS.
 	settings := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
 	if exists {
 		policy, settings = j.joinPolicy()
@@ -55,7 +56,7 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 		Targets:    j.serviceTargets(),
 		Ancestors:  j.findAncestors(),
 	}
-	if len(policy.Ancestors) == 0 { // avoid reading ConfigMaps that only other controllers need
+	if len(policy.Ancestors) == 0 { // no served route uses the policy, so do not read its ConfigMaps
 		return policy, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
 	}
 
@@ -69,6 +70,7 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 		policy.Conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	}
 
+	// A problem with one target affects only the status. The settings stay usable for the other targets.
 	if invalid != nil {
 		return policy, &backendTLS{problem: fmt.Sprintf("%s is invalid: %s", j.Ref, invalid.message)}
 	}
@@ -154,6 +156,7 @@ func (j *join) findAncestors() []model.ObjectName {
 func (j *join) checkTargets() *problem {
 	for _, target := range j.serviceTargets() {
 		policies := j.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: target.Service})
+		// The policies are sorted oldest first, so all those before this one are older.
 		for _, older := range policies {
 			if older == j.vertex {
 				break

@@ -17,7 +17,7 @@ func (j *join) joinPorts(g *model.Gateway) []model.ObjectRef {
 			continue
 		}
 
-		// A listener that only lacks its certificate keeps a port that it already has.
+		// A valid listener gets a port. One that lacks only its certificate keeps its port, if the Service already has it.
 		port := model.GatewayPort{Number: key.port, Protocol: key.protocol, Proxied: l.Protocol.IsProxied()}
 		needsPort := l.Valid || (l.MissingCertificate && j.lookupTargetPort(port) != 0)
 		if !needsPort {
@@ -25,6 +25,7 @@ func (j *join) joinPorts(g *model.Gateway) []model.ObjectRef {
 		}
 
 		seen[key] = true
+		// The proxy receives HTTP and TLS on a target port. TCP and UDP go straight to the backends of a route.
 		if port.Proxied {
 			port.TargetPort = j.lookupTargetPort(port)
 		} else {
@@ -52,6 +53,7 @@ func (j *join) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
 		if port.TargetPort == 0 {
 			continue
 		}
+		// All Gateways that ask for the same target port join one group, through which they find each other.
 		claim := newObjectRef(groupPortClaims, "", strconv.Itoa(int(port.TargetPort)))
 		claims = append(claims, claim)
 		if useCounts[port.TargetPort] > 1 || !j.winsTargetPort(claim, port.TargetPort) {
@@ -101,9 +103,9 @@ func offerHTTP3(j *join, g *model.Gateway) {
 	}
 }
 
-// winsTargetPort reports whether the Gateway may use a target port. Any tenant can edit the Service of its own Gateway,
-// but minato writes the endpoints. So a contested port goes to the only Gateway whose endpoints already have it. If
-// there is no such Gateway, none gets the port.
+// winsTargetPort reports whether the Gateway may use a target port. claim is the group of all Gateways that ask for it.
+// Any tenant can edit the Service of its own Gateway, but only minato writes the endpoints. So a contested port goes to
+// the only Gateway whose endpoints already have it. If there is no such Gateway, none gets the port.
 func (j *join) winsTargetPort(claim model.ObjectRef, port uint16) bool {
 	hasEndpoint := func(gateway *vertex) bool {
 		service := model.GatewayService(gateway.Ref.ObjectName)
@@ -121,6 +123,7 @@ func (j *join) winsTargetPort(claim model.ObjectRef, port uint16) bool {
 // lookupTargetPort returns the targetPort that the Gateway's Service has for a port, or 0 if it has no valid one.
 func (j *join) lookupTargetPort(p model.GatewayPort) uint16 {
 	svc := j.lookupService(model.GatewayService(j.Ref.ObjectName))
+	// A Service that belongs to another Gateway, such as a deleted one with the same name, does not count.
 	if svc == nil || svc.GatewayUID != j.UID {
 		return 0
 	}

@@ -36,6 +36,7 @@ func (j *join) findRestrictions(s *spec) restrictions {
 		result.add(section, titles...)
 	}
 
+	// Add the third-party policies: first those that name the object, then those that select it by label.
 	j.addPoliciesByName(&result, s.Ref)
 	for _, policy := range j.findSelectorPolicies(s.Ref.Namespace) {
 		for _, target := range policy.thirdParty.targets {
@@ -73,7 +74,8 @@ func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictio
 // addPoliciesByName finds the third-party policies that target an object by name, and adds them to result.
 func (j *join) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
 	group := model.ObjectRef{Kind: groupThirdPartyPrefix + ref.Kind, ObjectName: ref.ObjectName}
-	if ref.Kind == model.KindListenerSet { // Graph.Invalidate handles the other kinds without a recorded dependency
+	// Only a ListenerSet needs to record this dependency. Graph.Invalidate finds other targets by the group's name.
+	if ref.Kind == model.KindListenerSet {
 		j.dependOn(group)
 	}
 
@@ -89,6 +91,7 @@ func (j *join) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
 // findSelectorPolicies returns the third-party policies whose label selectors could match objects in a namespace. They
 // come from the namespace itself, and from the namespaces that its ReferenceGrants name.
 func (j *join) findSelectorPolicies(namespace string) []*vertex {
+	// The group holds both policies and ReferenceGrants. Follow each grant once, and then keep only the policies.
 	members := j.membersByAge(newObjectRef(groupSelectors, "", namespace))
 	for _, v := range members {
 		if v.grant == nil {
@@ -109,6 +112,7 @@ func (j *join) selectorMatches(policy *vertex, target thirdPartyTarget, s *spec)
 		return false
 	}
 
+	// The policy must select the object's namespace, and needs a ReferenceGrant if that is not its own.
 	namespaces := namespaceFilter{
 		from:         ptr.Deref(target.Namespaces.From, v1.NamespacesFromSame),
 		ownNamespace: policy.Ref.Namespace,
@@ -200,7 +204,7 @@ func (j *join) failRestrictedRules(rules []model.RouteRule, routeFindings *findi
 
 		// Requests that an invalid match was meant for must not fall through to another rule.
 		rule.Matches = slices.Concat(rule.Matches, routeFindings.widenedMatches[i])
-		if j.route.rules[i].Problem == "" {
+		if j.route.rules[i].Problem == "" { // a rule that was already invalid keeps its first problem
 			rule.Problem = failure.message
 			dropped := ruleProblem(i, rule, failure)
 			routeFindings.dropped = append(slices.Clip(routeFindings.dropped), *dropped)

@@ -65,7 +65,7 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(api.Rules) == 0 {
+		if len(api.Rules) == 0 { // apply the CRD's default: one rule that matches everything
 			api.Rules = make([]v1.HTTPRouteRule, 1)
 		}
 		common = api.CommonRouteSpec
@@ -123,6 +123,7 @@ func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []mo
 
 		rules[i].Problem = r.failure.message
 		p := ruleProblem(i, &rules[i], r.failure)
+		// An unknown extension filter is reported in ResolvedRefs. Any other failure counts as a dropped rule.
 		if p.reason == string(v1.RouteReasonInvalidKind) {
 			r.unresolved.add(p)
 		} else {
@@ -141,9 +142,10 @@ func ruleProblem(index int, rule *model.RouteRule, failure *problem) *problem {
 	return p
 }
 
-// addMatch adds a match to a rule. An invalid match selects nothing, unless the rule restricts access: then it is
-// widened, so that its requests fail closed. Third-party policies are not known yet, so the widened match is saved in
-// case one targets the rule.
+// addMatch adds a match to a rule. restricted says whether the rule may require authentication.
+//
+// An invalid match normally selects nothing. In a restricted rule it is widened instead, so that its requests fail
+// closed. In any other rule the widened match is only saved, because a third-party policy may yet restrict the rule.
 func (r *ruleReader) addMatch(rule *model.RouteRule, match model.RouteMatch, valid, restricted bool) {
 	if !valid {
 		usable := widenMatch(&match)
@@ -174,12 +176,14 @@ var streamPolicy = &model.RoutePolicy{
 	Upstream: model.Upstream{ReadTimeout: streamIdleTimeout, SendTimeout: streamIdleTimeout},
 }
 
+// readHTTPRule converts one rule of an HTTPRoute. If the rule is invalid, it sets r.failure.
 func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 	rule := model.RouteRule{Name: stringOr(api.Name, ""), Policy: model.DefaultRoutePolicy}
-	if len(api.Matches) == 0 {
+	if len(api.Matches) == 0 { // a rule without matches gets the default match, the prefix "/"
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}
 
+	// addMatch must know whether any filter, even that of a backend, may require authentication.
 	restricted := mayRequireAuth(api.Filters)
 	for _, b := range api.BackendRefs {
 		restricted = restricted || mayRequireAuth(b.Filters)
@@ -189,10 +193,11 @@ func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 		r.addMatch(&rule, match, valid, restricted)
 	}
 
+	// Only a rule with settings gets a policy of its own. All others share the default policy.
 	if len(api.Filters) > 0 || api.Timeouts != nil || api.Retry != nil || api.SessionPersistence != nil {
 		rule.Policy = new(model.RoutePolicy)
 		rule.Mirrors = r.readFilters(api.Filters, rule.Policy, rule.Matches)
-		rule.Auth = r.authBackend
+		rule.Auth = r.authBackend // set by readFilters, if there is an ExternalAuth filter
 		r.readTimeouts(api.Timeouts, rule.Policy)
 		rule.Policy.Retry = r.readRetry(api.Retry)
 		rule.Policy.Affinity = r.readSessionPersistence(api.SessionPersistence)
@@ -204,12 +209,14 @@ func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 	return rule
 }
 
+// readGRPCRule converts one rule of a GRPCRoute. If the rule is invalid, it sets r.failure.
 func (r *ruleReader) readGRPCRule(api v1.GRPCRouteRule) model.RouteRule {
 	rule := model.RouteRule{Name: stringOr(api.Name, ""), Policy: streamPolicy}
-	if len(api.Matches) == 0 {
+	if len(api.Matches) == 0 { // a rule without matches gets one that matches every method
 		api.Matches = make([]v1.GRPCRouteMatch, 1)
 	}
 
+	// addMatch must know whether any filter, even that of a backend, may require authentication.
 	restricted := mayRequireAuth(toHTTPFilters(api.Filters))
 	for _, b := range api.BackendRefs {
 		restricted = restricted || mayRequireAuth(toHTTPFilters(b.Filters))
@@ -220,7 +227,7 @@ func (r *ruleReader) readGRPCRule(api v1.GRPCRouteRule) model.RouteRule {
 	}
 
 	if len(api.Filters) > 0 || api.SessionPersistence != nil {
-		rule.Policy = new(*streamPolicy)
+		rule.Policy = new(*streamPolicy) // copy the shared policy before changing it
 		rule.Mirrors = r.readFilters(toHTTPFilters(api.Filters), rule.Policy, nil)
 		rule.Policy.Affinity = r.readSessionPersistence(api.SessionPersistence)
 	}
@@ -282,6 +289,7 @@ func (r *ruleReader) readTimeouts(api *v1.HTTPRouteTimeouts, policy *model.Route
 	policy.Timeout = r.parseDuration(api.Request)
 	policy.AttemptTimeout = r.parseDuration(api.BackendRequest)
 
+	// Both timeouts are 0 only if the rule disables them.
 	idleTimeout := cmp.Or(policy.AttemptTimeout, policy.Timeout, unlimitedTimeout)
 	if idleTimeout > defaultIdleTimeout {
 		policy.Upstream.ReadTimeout = idleTimeout
@@ -311,6 +319,7 @@ func (r *ruleReader) readRetry(api *v1.HTTPRouteRetry) *model.RetryPolicy {
 	return retry
 }
 
+// readSessionPersistence converts sessionPersistence to cookie affinity. Unsupported settings fail the rule.
 func (r *ruleReader) readSessionPersistence(api *v1.SessionPersistence) *model.CookieAffinity {
 	if api == nil {
 		return nil

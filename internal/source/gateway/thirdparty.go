@@ -58,7 +58,7 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 	kind := model.ThirdPartyKinds()[i]
 	policy := &thirdPartyPolicy{group: kind.Group, title: ref.String()}
 
-	// Some kinds restrict access only if certain fields are enabled.
+	// Some kinds restrict access only if one of kind.Fields is enabled. If none is, the policy gets no targets.
 	enabled := slices.DeleteFunc(strings.Fields(kind.Fields), func(field string) bool { return !isFieldEnabled(u, field) })
 	if len(enabled) > 0 {
 		policy.title += " (" + strings.Join(enabled, ", ") + ")"
@@ -73,6 +73,7 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 		return policy
 	}
 
+	// Drop the targets in other namespaces, and all targets of an Istio policy that only logs.
 	isIstio := kind.Group == model.IstioGroup
 	logsOnly := api.Action == "AUDIT" || u.GetAnnotations()["istio.io/dry-run"] == "true"
 	policy.targets = slices.DeleteFunc(api.collectTargets(isIstio), func(target thirdPartyTarget) bool {
@@ -96,7 +97,8 @@ func (s *thirdPartySpec) collectTargets(isIstio bool) []thirdPartyTarget {
 	if isIstio && len(targets) == 0 {
 		const classLabel = model.GatewayGroup + "/gateway-class-name"
 		if s.Selector.MatchLabels[classLabel] != "istio-waypoint" {
-			delete(s.Selector.MatchLabels, classLabel) // the migration to minato has changed the class
+			// Ignore this label, because the migration to minato has changed the Gateway's class.
+			delete(s.Selector.MatchLabels, classLabel)
 		}
 		targets = []thirdPartyTarget{{Kind: model.KindGateway, LabelSelector: s.Selector}}
 	}
