@@ -18,10 +18,12 @@ func (p *Plan) CanaryPaths(ing *model.Ingress) []ingress.CanaryPath {
 func (p *Plan) EffectiveRule(rule *table.Rule) *table.Rule {
 	isReady := func(name table.PoolName) bool { return p.Pool(name).Ready() }
 	for i, backend := range rule.Backends {
+		// Skip the backends that get no requests, and those that do not fall back to another pool.
 		if backend.Weight == 0 || backend.ReadyPool(isReady) == backend.Pool {
 			continue
 		}
 
+		// This backend is a canary without ready endpoints. Move its weight to the main backend, which is the first.
 		effective := *rule
 		effective.Backends = slices.Clone(rule.Backends)
 		effective.Backends[0].Weight += backend.Weight

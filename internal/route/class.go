@@ -24,14 +24,15 @@ func emptyAddressRoutes() addressRoutes {
 	return addressRoutes{ingresses: ingresses, table: ingresses.AddPorts(table.Table{}, nil, nil, nil)}
 }
 
-// withChanges returns the routes updated from the snapshot last to s, and the hosts that changed. dedicatedClass is the
-// class that owns the address, or empty for the shared address.
+// withChanges returns the routes for the new snapshot s, and the hosts that changed. last is the previous snapshot.
+// dedicatedClass is the class that owns the address, or empty for the shared address.
 func (r addressRoutes) withChanges(
 	dedicatedClass string, changes []model.IngressChange, last, s *model.Snapshot,
 ) (addressRoutes, []ingress.HostChange) {
 	var hosts []ingress.HostChange
 	r.ingresses, hosts = r.ingresses.Next(changesAtAddress(dedicatedClass, changes))
 
+	// Find the class whose settings apply to the ports, and the class whose health probes the ports answer.
 	config := s.TakenOverConfig(dedicatedClass)
 	if dedicatedClass == "" {
 		config = cmp.Or(r.soleClass(s), s.SharedAddressParameters())
@@ -46,6 +47,7 @@ func (r addressRoutes) withChanges(
 		return r, hosts
 	}
 
+	// Rebuild the ports. Report their fallback rule as a changed host too, so that the caller counts its pool.
 	oldFallback := r.fallbackHost()
 	r.table = r.ingresses.AddPorts(r.table, s.DefaultCertificate, config, healthClass)
 	return r, append(hosts, ingress.HostChange{Old: oldFallback, New: r.fallbackHost()})
@@ -83,7 +85,7 @@ func firstTakenOverClass(dedicatedClass string, s *model.Snapshot) *model.ProxyC
 // configure the shared ports, so that its settings never affect another class.
 func (r addressRoutes) soleClass(s *model.Snapshot) *model.ProxyConfig {
 	for _, config := range s.TakenOverConfigs {
-		// An exclusive class qualifies even if some Ingress does not carry its settings.
+		// A class with an exclusive address qualifies if it is the only class, whatever the Ingresses are.
 		isExclusive := config.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
 		if isExclusive || (config.Placement != model.AtDedicatedAddress && r.ingresses.HasOnlyClass(config.Class)) {
 			return config
@@ -112,6 +114,7 @@ func (p *Plan) applyIngressChanges(last *Plan, changes []model.IngressChange) []
 	var hosts []ingress.HostChange
 	p.addressRoutes, hosts = last.addressRoutes.withChanges("", changes, last.snapshot, p.snapshot)
 
+	// Add empty routes for each dedicated class that a configuration or a changed Ingress names for the first time.
 	p.dedicatedClasses = maps.Clone(last.dedicatedClasses)
 	ensureClass := func(class string) {
 		if _, ok := p.dedicatedClasses[class]; !ok && class != "" {
@@ -129,6 +132,7 @@ func (p *Plan) applyIngressChanges(last *Plan, changes []model.IngressChange) []
 		}
 	}
 
+	// Update every dedicated class, and forget those that have neither a configuration nor Ingresses left.
 	for class, old := range p.dedicatedClasses {
 		routes, classHosts := old.withChanges(class, changes, last.snapshot, p.snapshot)
 		p.dedicatedClasses[class] = routes
@@ -175,7 +179,7 @@ func (p *Plan) ClassView(class string) *Plan {
 	view := *p
 	view.viewClass = class
 	view.addressRoutes = p.dedicatedClasses[class]
-	if view.ingresses == nil {
+	if view.ingresses == nil { // an unknown class has no hosts
 		view.addressRoutes = emptyAddressRoutes()
 	}
 	if p.next != nil {

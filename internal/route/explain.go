@@ -38,6 +38,7 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	lookup := table.Request{Port: port.Number, SNI: host, Host: host, Path: parsed}
 	req := &exampleRequest{host: host, path: path, https: https}
 	passthrough := p.PassthroughRule(port.Number, host) != nil
+	// The proxy rejects an ambiguous path first. It cannot see the path of a TLS passthrough connection.
 	if !passthrough && (err != nil || port.Lookup(lookup, req.lookupVariable).Rule.HasAmbiguousPath()) {
 		e.AmbiguousPath = true
 		e.Outcome = fmt.Sprintf("error 400: proxy and backend could read path %s differently", path)
@@ -59,6 +60,7 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	e.Host = matchedHost.Name
 	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(matchedHost)...)
 
+	// A passthrough connection needs no lookup. failure is what the client sees if no backend can be used.
 	result := table.Result{Rule: matchedHost.Passthrough}
 	failure := "connection closed"
 	if !passthrough {
@@ -94,8 +96,8 @@ func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *tab
 	e.Advice = e.Unserved.Texts()
 }
 
-// explainResult sets the outcome from the result of the lookup. failure describes what the client sees if no backend
-// can be used.
+// explainResult sets the outcome from the result of the lookup. It returns at the first step that would stop the
+// request. failure describes what the client sees if no backend can be used.
 func (p *Plan) explainResult(
 	e *Explanation, req *exampleRequest, result table.Result, path table.Path, failure string,
 ) {
@@ -191,6 +193,7 @@ func (e *Explanation) addForwardingDetails(path table.Path) {
 	for _, backend := range secondaryBackends(e.EffectiveRule) {
 		e.Outcome += fmt.Sprintf("; %d of %d requests go to %s", backend.Weight, e.Rule.TotalWeight(), backend)
 	}
+	// A backend that has lost its weight in the effective rule is a canary without ready endpoints.
 	for i, backend := range e.Rule.Backends {
 		if backend.Weight > 0 && e.EffectiveRule.Backends[i].Weight == 0 {
 			e.Outcome += fmt.Sprintf("; the canary %s gets no requests, because it has no ready endpoint", backend)
@@ -198,6 +201,7 @@ func (e *Explanation) addForwardingDetails(path table.Path) {
 	}
 
 	policy := e.Rule.Policy
+	// If the default backend already serves the request, custom errors and mirrors are not described.
 	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
@@ -229,10 +233,13 @@ func explainOtherHosts(hosts []*table.Host, name string, matched *table.Host) []
 
 		suffix, isWildcard := strings.CutPrefix(host.Name, "*")
 		switch {
+		// Rules without a host match every name, so another host must have matched, and matched is not nil.
 		case host.Name == "":
 			reasons = append(reasons, fmt.Sprintf("rules without a host: host %s has rules of its own", matched.Name))
+		// The wildcard matches, but an exact host has won.
 		case isWildcard && matched != nil && label != "" && "."+parent == suffix:
 			reasons = append(reasons, fmt.Sprintf("host %s: the name itself comes before a wildcard", host.Name))
+		// The name has too many or too few labels.
 		case isWildcard && (strings.HasSuffix(name, suffix) || name == suffix[1:]):
 			reasons = append(reasons, fmt.Sprintf("host %s: a wildcard stands for exactly one label", host.Name))
 		}
@@ -248,10 +255,12 @@ func explainUnusedRule(rule, used *table.Rule, path string) string {
 		return "the backend ends TLS, so the proxy cannot read the path"
 	case rule.Passthrough:
 		return "only for HTTPS"
+	// The rule matches but the lookup returned none, or a snippet took over.
 	case (used == nil && matches) || isDivertedBySnippet(used):
 		return "a snippet decides about this request"
 	case rule.IsDefault:
 		return "a path matches"
+	// The path matches, but a header or cookie condition does not.
 	case matches && !rule.Matches(path, table.DefaultVariables):
 		return "only for requests with this value"
 	case rule.Type == model.PathExact:

@@ -42,7 +42,8 @@ func (r *exampleRequest) lookupVariable(name string) string {
 		return httpsFlag
 	}
 
-	// Every rewrite reads these variables to pass the query on, which does not affect routing.
+	// Any other variable does not follow from the URL, so record it as assumed. The exceptions are the variables that
+	// every rewrite reads to pass the query on ("$is_args$args" or "$and_args"), which do not affect routing.
 	copiesQuery := name == "is_args" || name == "and_args" || (name == "args" && r.lastVariable == "is_args")
 	r.lastVariable = name
 	if !copiesQuery && !slices.Contains(r.assumedVariables, "$"+name) {

@@ -53,6 +53,7 @@ func ParseServerURL(rawURL string) (addr ExternalAddr, upstream model.Upstream, 
 // planExternalName points the pool at the external name of a Service. As in ingress-nginx, the Service need not list a
 // port that is given by number. If it does list the port, its targetPort is used.
 func (p *Pool) planExternalName(svc *model.Service, protocol model.Protocol) {
+	// Look the port up only by its own name or number, never by its targetPort.
 	name := p.Name
 	name.AllowTargetPort = false
 	number := name.Port
@@ -111,8 +112,10 @@ const maxExternalNameHops = 8
 // If useSearchDomains is set, it also accepts the short names that pods can use, such as NAME.NAMESPACE.
 func (p *Plan) Resolve(addr ExternalAddr, protocol model.Protocol, domain string, useSearchDomains bool) Resolution {
 	var result Resolution
+	// Each iteration follows one ExternalName Service.
 	for range maxExternalNameHops {
 		name, pod, ok := ParseServiceHost(addr.Host, domain)
+		// Try the host as a short name, unless a trailing dot makes it absolute. That counts only if the Service exists.
 		if !ok && useSearchDomains && !strings.HasSuffix(addr.Host, ".") {
 			name, pod, ok = ParseServiceHost(addr.Host+".svc", domain)
 			ok = ok && p.snapshot.Service(name) != nil
@@ -149,6 +152,7 @@ func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, pro
 		Upstream: model.Upstream{UseClusterIP: svc.IsDedicatedProxyService()},
 	}
 
+	// A port that the Service lists leads to the same endpoints as a pool for that port.
 	var addrs []netip.AddrPort
 	if pod == "" && findServicePort(svc, name, protocol) != nil {
 		for _, backend := range planPoolForProtocol(name, protocol, p.snapshot).Backends {
@@ -160,7 +164,8 @@ func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, pro
 		return nil
 	}
 
-	dashed := strings.NewReplacer(".", "-", ":", "-") // a pod without a host name is named after its IP
+	// DNS returns pod IPs here. A pod without a host name is named after its IP, with dashes as separators.
+	dashed := strings.NewReplacer(".", "-", ":", "-")
 	for backend := range svc.AllBackends() {
 		if !backend.Ready {
 			continue
@@ -189,6 +194,7 @@ func (p *Plan) HasHost(namespace, name string) bool {
 func ParseServiceHost(host, domain string) (name model.ServiceName, pod string, ok bool) {
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	domain = strings.ToLower(strings.Trim(domain, "."))
+	// Strip the cluster domain. If that does not leave a name that ends in ".svc", try cluster.local instead.
 	short, inDomain := strings.CutSuffix(host, "."+domain)
 	if !inDomain || !strings.HasSuffix(short, ".svc") {
 		short = strings.TrimSuffix(host, ".cluster.local")

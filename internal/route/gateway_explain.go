@@ -44,7 +44,8 @@ func (p *Plan) ExplainGateway(gw *model.Gateway, listener *model.Listener, u *ur
 	}
 
 	if listener.Protocol == model.ListenHTTP || listener.Protocol == model.ListenHTTPS {
-		port := p.GatewayPort(gw.Ref.ObjectName, listener.Port) // the plan's table lacks it until it has a target port
+		// Not p.Port, because the table lacks the port until it has a target port.
+		port := p.GatewayPort(gw.Ref.ObjectName, listener.Port)
 		e.explainRequest(port, listener, u, gatewayVariables(u, grpc), rules)
 	} else {
 		e.explainConnection(rules)
@@ -96,7 +97,7 @@ func (e *GatewayExplanation) explainConnection(rules []GatewayRule) {
 
 	e.Rule = &rules[0]
 	for _, rule := range rules[1:] {
-		if rule.Rule == e.Rule.Rule {
+		if rule.Rule == e.Rule.Rule { // the same rule, listed for another hostname of its route
 			continue
 		}
 		reason := "an older route comes first"
@@ -161,8 +162,8 @@ func (e *GatewayExplanation) explainRequest(
 	}
 }
 
-// isSameGRPCMatch reports whether rule and used, which may be nil, come from the only match of one GRPCRoute rule. A
-// match for all methods is compiled into two rules.
+// isSameGRPCMatch reports whether rule and used are two compiled forms of the same GRPCRoute match. That happens
+// because a match for all methods is compiled into two rules. used may be nil.
 func isSameGRPCMatch(rule GatewayRule, used *GatewayRule) bool {
 	return used != nil && rule.Source.Kind == model.KindGRPCRoute && rule.Spec == used.Spec && len(rule.Spec.Matches) == 1
 }
@@ -197,6 +198,7 @@ func explainUnusedRoute(rule GatewayRule, used *GatewayRule, path string, vars t
 		return "the path does not begin with these elements"
 	}
 
+	// The path matches. If the conditions match too, name the first criterion of precedence in which the rules differ.
 	switch {
 	case !rule.Matches(path, vars):
 		return "only for requests with these values"
@@ -218,8 +220,8 @@ func explainUnusedRoute(rule GatewayRule, used *GatewayRule, path string, vars t
 	return "an earlier match of the route comes first"
 }
 
-// planBackendPool computes the pool of a valid backend. It cannot use the plan's pools, because those do not cover UDP
-// or the ports that the kernel forwards.
+// planBackendPool computes the pool of a valid backend. It cannot use the plan's pools, because those cover neither UDP
+// nor the ports that the kernel forwards.
 func (p *Plan) planBackendPool(backend model.RouteBackend, protocol model.Protocol) *Pool {
 	name := table.PoolName{Service: backend.Service, Port: backend.Port, Upstream: backend.Upstream}
 	svc := p.snapshot.Service(backend.Service)
@@ -227,6 +229,8 @@ func (p *Plan) planBackendPool(backend model.RouteBackend, protocol model.Protoc
 		return planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
 	}
 
+	// For UDP, use the first IP family that has backends. A LoadBalancer frontend that is reached from inside the cluster
+	// has no traffic policy, so the endpoints on all nodes are selected.
 	pool := &Pool{Name: name}
 	for _, port := range svc.Ports {
 		if port.Port != backend.Port || port.Protocol != protocol {

@@ -83,6 +83,7 @@ func (p *Plan) l4Rules(listener *model.Listener) []GatewayRule {
 	var rules []GatewayRule
 	isValid := func(rule model.RouteRule) bool { return rule.Problem == "" }
 	for _, route := range routes {
+		// Merge the rules of the route into one, which is invalid only if all of them are.
 		spec := &model.RouteRule{Policy: route.Rules[0].Policy}
 		for _, rule := range route.Rules { // older versions of the API allow several rules
 			spec.Backends = append(spec.Backends, rule.Backends...)
@@ -328,6 +329,7 @@ func writeListener(b *strings.Builder, gw *model.Gateway, listener ListenerRules
 
 	proxied := listener.Protocol.IsProxied()
 	for i, rule := range listener.Rules {
+		// A TCP or UDP listener sends all connections to its first route.
 		if !proxied && i > 0 {
 			fmt.Fprintf(b, "      nothing for %s: an older route has the listener\n", rule.Source)
 			continue

@@ -19,6 +19,7 @@ func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 	if svc == nil {
 		return
 	}
+	// A key without an address blocks the port on every node.
 	if svc.HealthCheckNodePort != 0 {
 		s.adjustCount(netip.Addr{}, svc.HealthCheckNodePort, delta)
 	}
@@ -29,6 +30,7 @@ func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 		return
 	}
 
+	// Record each proxy by its address alone, with port 0, and each DNS pod with its metrics port.
 	for backend := range svc.AllBackends() {
 		if isProxy {
 			s.adjustCount(backend.Addr.Addr(), 0, delta)
@@ -37,7 +39,8 @@ func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 		}
 	}
 
-	// Source ranges are not enforced on node ports and ClusterIPs, so these must be blocked.
+	// Source ranges are not enforced on node ports and ClusterIPs. So block these for a proxy Service with restricted
+	// clients, and for the metrics port of the DNS Service.
 	isRestricted := (isProxy && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService()
 	for _, port := range svc.Ports {
 		if isRestricted || (isDNS && port.Port == model.DNSMetricsPort) {
@@ -95,11 +98,13 @@ func (p *Plan) IsInternalPort(target netip.AddrPort, isLocal bool) bool {
 		return true
 	}
 
+	// Other pods use these ports too, so block them only on DNS pods, which are recorded with their metrics port.
 	if port == dnsHealthPort || port == dnsReadyPort {
 		isDNSPod := !p.nodeAddrs[addr] && p.internalPorts.contains(addr, model.DNSMetricsPort)
 		return isDNSPod
 	}
 
+	// The target ports of Gateways, classes and streams are blocked only on proxies, which are recorded with port 0.
 	isProxy := isLocal || p.nodeAddrs[addr] || p.internalPorts.contains(addr, 0)
 	return isProxy && (isReservedTargetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
 }

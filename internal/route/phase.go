@@ -7,10 +7,11 @@ import (
 	"minato/internal/route/table"
 )
 
-// Withdraw returns the plan for the Withdraw phase of an update: p without the backends that next no longer has, and
-// with the access control that next adds. Requests keep their routes until the Publish phase, so a request that both
-// plans can serve never fails.
+// Withdraw returns the plan for the first of the two phases of an update. It is p without the backends that next no
+// longer has, and with the access control that next adds. Requests keep their routes until the second phase, Publish.
+// So a request that both plans can serve never fails.
 func (p *Plan) Withdraw(next *Plan) *Plan {
+	// If the routes differ, lookups in the interim plan also consult next, to find the added access control.
 	interim := *p
 	interim.next = nil
 	if !next.sameTables(p) {
@@ -22,7 +23,8 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 			return
 		}
 
-		// Do not empty a pool if Publish may soon send its requests to new backends or along other routes.
+		// Remove the old backends, unless that would empty a pool whose requests can be served after Publish. That is
+		// possible if the pool gets new backends, or if the routes change.
 		remaining := old.intersectBackends(updated)
 		staysUnavailable := !updated.Ready() && interim.next == nil
 		if len(remaining.Backends) > 0 || staysUnavailable {
@@ -32,8 +34,9 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 	return &interim
 }
 
-// withdrawRule returns the rule for a request between Withdraw and Publish. next is the request's rule after Publish,
-// and may be nil. The backends of current never get less protection than current gives them.
+// withdrawRule returns the rule for a request between the Withdraw and Publish phases of an update. current is the
+// request's rule before the update. next is its rule afterwards, or nil if it has none. The current backends never get
+// less protection than the current rule gives them.
 func withdrawRule(current, next *table.Rule) *table.Rule {
 	switch {
 	case next == nil:
@@ -41,8 +44,8 @@ func withdrawRule(current, next *table.Rule) *table.Rule {
 	case !next.RestrictsAccess():
 		return current
 	case next.BlocksAll() || current.SamePools(next):
-		return next // it needs no new pool, so it can be used at once
-	case current.FailsClosed() || !next.AtLeastAsStrict(current):
+		return next // next needs no new pool, so it can be used at once
+	case current.FailsClosed() || !next.AtLeastAsStrict(current): // the access control of next could be weaker
 		return current
 	}
 
@@ -80,9 +83,9 @@ func (p *Pool) intersectBackends(other *Pool) *Pool {
 	return &result
 }
 
-// HoldPools returns p, except that the pools of held Services stay as they are in the published plan. A held pool that
-// is not published yet gets no backends. It calls isHeld only for pools that differ, so its cost is proportional to the
-// change.
+// HoldPools returns p, except that the pools of the Services that isHeld selects stay as they are in the published
+// plan. Such a pool gets no backends if the published plan lacks it. isHeld is called only for pools that differ, so
+// the cost is proportional to the change.
 func (p *Plan) HoldPools(isHeld func(model.ServiceName) bool, published *Plan) *Plan {
 	if isHeld == nil {
 		return p

@@ -78,6 +78,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 		next.ingressVersion++
 	}
 
+	// Update the routes and the reference counts of their pools. stale collects the pools that must be planned again.
 	stale := map[table.PoolName]bool{}
 	hostChanges := next.applyIngressChanges(p, changes.Ingresses)
 	for _, host := range hostChanges {
@@ -130,6 +131,7 @@ func (p *Plan) replanPool(name table.PoolName) {
 	pool := planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
 	p.pools = p.pools.Set(name, pool)
 
+	// The problems of a pool are also problems of its Ingresses, so a change must advance IngressVersion.
 	servesIngresses := !p.Empty() || len(p.dedicatedClasses) > 0
 	if servesIngresses && (old == nil || old.Problem.OrZero() != pool.Problem.OrZero()) {
 		p.ingressVersion++

@@ -45,9 +45,9 @@ const (
 	requestsFallBack = "go to the backend of the main Ingress" // for a canary
 )
 
-// setProblem records why the pool has no backends. If format describes what happens to requests, it must use
-// requestsFail, so that it can be reworded for canaries. A missing Service or port is marked as shared, because
-// ingress-nginx responds in the same way.
+// setProblem records why the pool has no backends, in one wording for ordinary backends and one for canaries. If format
+// describes what happens to requests, it must use the phrase requestsFail, which is replaced for canaries. A missing
+// Service or port is marked as shared, because ingress-nginx responds in the same way.
 func (p *Pool) setProblem(code model.Code, format string, args ...any) {
 	problem := code.Findingf(format, args...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
 	p.Problem = new(problem)
@@ -75,7 +75,7 @@ func planPoolForProtocol(name table.PoolName, protocol model.Protocol, s *model.
 	pool := &Pool{Name: name, Verdict: model.Reject}
 	svc := s.Service(name.Service)
 	switch {
-	case name.Host != "":
+	case name.Host != "": // a proxy_pass target that is given by host name or address
 		pool.setExternal(ExternalAddr{Host: name.Host, Port: name.Port}, protocol)
 		return pool
 	case name.Service.Name == "":
@@ -125,6 +125,7 @@ func (p *Pool) selectBackends(svc *model.Service, port *model.Port, node *model.
 			continue
 		}
 
+		// With service-upstream, the ClusterIP replaces the endpoints, provided that there are any.
 		if p.Name.Upstream.UseClusterIP && len(svc.ClusterIPs) > 0 {
 			p.Backends = []*model.Backend{
 				{Addr: frontend.Addr, Protocol: port.Protocol, PortName: port.Name, Ready: true, Serving: true},
@@ -157,6 +158,7 @@ func IngressPort(tls bool) uint16 {
 // withoutProxies excludes backends that are Ingress proxies themselves, because requests to them would loop forever. It
 // also rejects an external address that is a reserved target port of a node. It modifies and returns p.
 func (p *Pool) withoutProxies(nodeAddrs map[netip.Addr]bool) *Pool {
+	// externalIP is the zero address if the external host is a name, or if there is none.
 	externalIP, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, "."))
 	if nodeAddrs[externalIP] && isReservedTargetPort(p.External.Port) {
 		p.rejectInternalPort()

@@ -27,6 +27,7 @@ func (p *Plan) Findings(name model.IngressName) model.Findings {
 			continue
 		}
 
+		// An ExternalName that is an IP address works only in minato. poolName.Host is set for a proxy_pass instead.
 		_, err := netip.ParseAddr(pool.External.Host)
 		externalNameIsIP := err == nil && poolName.Host == ""
 		if externalNameIsIP && ing.TakenOver {

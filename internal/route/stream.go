@@ -27,8 +27,9 @@ func (p *Plan) Streams(last []*Stream) []*Stream {
 	for _, class := range p.snapshot.TakenOverConfigs {
 		for _, spec := range class.Streams {
 			stream := Stream{Stream: spec, Class: class, service: p.snapshot.Service(spec.Service), node: p.snapshot.Node}
+			// Reuse the stream at the same position in last, if it was planned from the same inputs.
 			if i := len(streams); i < len(last) {
-				stream.Pool = last[i].Pool // so that only the inputs are compared
+				stream.Pool = last[i].Pool // borrow the old pool, so that the comparison covers only the inputs
 				if stream == *last[i] {
 					streams = append(streams, last[i])
 					continue

@@ -92,6 +92,7 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 		attrs = append(attrs, attr)
 	}
 
+	// Rules without a host have separate TLS settings for each namespace.
 	security := host.TLSSettings
 	for _, partition := range host.Partitions {
 		if partition.OwnerNamespace == rule.Source.Namespace {
@@ -101,7 +102,7 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 	attrs = append(attrs, security.Attributes()...)
 	attrs = append(attrs, rule.Controller.ParameterKeys()...)
 
-	// In "user:password@host" there is no scheme, so redact.Texts would miss the password.
+	// Redact the Host value separately. "user:password@host" has no scheme, so redact.Texts would miss the password.
 	policy := *rule.Policy
 	if len(policy.Host) > 0 {
 		policy.Host = model.Template{{Literal: redact.URL(policy.Host.String())}}

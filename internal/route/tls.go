@@ -15,6 +15,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 
 	host := port.Host(sni)
 	security := hostSecurity(host)
+	// During an update, request client certificates as soon as the upcoming plan does.
 	if p.next != nil {
 		nextHost := p.next.Port(number).Host(sni)
 		security = withdrawSecurity(security, hostSecurity(nextHost))
@@ -23,6 +24,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 		security = &model.HostTLS{}
 	}
 
+	// A host with rules uses the settings of its own class. Rules without a host do not make a name known.
 	class := port.Controller
 	isKnownHost := host != nil && host.Name != ""
 	if isKnownHost {
@@ -39,7 +41,7 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 	return options, security.ClientAuth
 }
 
-// hostSecurity returns host.Security, or nil if host is nil.
+// hostSecurity returns host.TLSSettings, or nil if host is nil.
 func hostSecurity(host *table.Host) *model.HostTLS {
 	if host == nil {
 		return nil
