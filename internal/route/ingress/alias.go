@@ -44,8 +44,9 @@ func aliasKeys(ing *model.Ingress, key string) []string {
 	return keys
 }
 
-// addAlias makes h an alias of owner's main host. The alias gets the rules of all Ingresses of that host, including
-// their access control. If owner may not use the main host, it gets only the rules of its own namespace.
+// addAlias makes h an alias of the main host of owner, the Ingress with the server-alias annotation. The alias gets the
+// rules of all Ingresses of the main host, including their access control. If owner may not use the main host, the
+// alias gets only the rules of owner's namespace.
 func (h *hostBuilder) addAlias(
 	owner *model.Ingress, ingresses []*model.Ingress, ingressesForHost func(key string) []*model.Ingress,
 ) {
@@ -57,6 +58,7 @@ func (h *hostBuilder) addAlias(
 		})
 	}
 
+	// Compile the main host once more, and take over its rules.
 	main := newHostBuilder(mainKey)
 	main.variant = h.variant
 	main.addIngresses(mainIngresses, ingressesForHost) // does not recurse further: the main host is never an alias
@@ -68,6 +70,7 @@ func (h *hostBuilder) addAlias(
 		r.MainHost = main.hostname
 	}
 
+	// Every Ingress may supply a certificate for the alias, but only owner decides which host it stands for.
 	for _, ing := range ingresses {
 		h.addTLS(ing)
 		if hasRulesForHost(ing, h.key) && ing.AliasedHost() != owner.AliasedHost() {
@@ -76,6 +79,7 @@ func (h *hostBuilder) addAlias(
 		}
 	}
 
+	// Without a certificate of its own, the alias uses that of the main host, if it covers the alias.
 	if main.tls != nil && main.tls.Certificate != nil && main.tls.Certificate.Covers(h.hostname) {
 		h.tls = cmp.Or(h.tls, main.tls)
 	}

@@ -138,8 +138,8 @@ func (h *hostBuilder) addCanary(canary *model.Ingress, originals map[namespacedP
 	}
 }
 
-// addCanaryPath gives a canary a share of the main Ingress's requests for one path. Both must be in the same namespace,
-// or the canary could steal another tenant's traffic.
+// addCanaryPath gives a canary a share of the main Ingress's requests for one path, or adds a finding that says why it
+// cannot. Both Ingresses must be in the same namespace, or the canary could steal another tenant's traffic.
 func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPath) {
 	main, valid := h.findMainRule(canary, path)
 	if !valid {
@@ -153,10 +153,11 @@ func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPat
 
 	mainName := main.Source.ObjectName
 	pool := PoolName(canary, path.Backend, main.Policy.Upstream)
-	pool.Upstream.TLS = main.FirstPool().Upstream.TLS // the rules of an alias already have their backend TLS settings
+	// Copy the backend TLS settings, so that the pools can be compared. The rules of an alias already have them.
+	pool.Upstream.TLS = main.FirstPool().Upstream.TLS
 
 	switch {
-	case pool == main.FirstPool(): // a copy whose path is spelled differently
+	case pool == main.FirstPool(): // same backend: a copy of the main path that is spelled differently
 		h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: mainName, SameBackend: true})
 	case len(main.Backends) > 1:
 		h.addFinding(canary.Name, model.CanaryUnused.Findingf(
@@ -223,8 +224,9 @@ func (r *hostReport) recordCanary(canary *model.Ingress, path CanaryPath) {
 	r.canaryPaths[canary.Name] = append(r.canaryPaths[canary.Name], path)
 }
 
-// splitWithCanary gives a canary its weighted share of the main rule, and adds rules for requests that select a version
-// by header or cookie. Those rules also list both backends, because a client with a session stays on its endpoint.
+// splitWithCanary gives a canary its weighted share of the main rule. It also adds rules for the requests that select a
+// version by header or cookie. Those rules list both backends too, because a client with a session stays on its
+// endpoint.
 func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool table.PoolName) {
 	config := canary.Canary
 	mainPool := main.FirstPool()
@@ -244,6 +246,7 @@ func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool
 	}
 
 	total := max(config.Total, 1)
+	// backends returns the main backend and the canary, which falls back to the main pool if it has no ready endpoint.
 	backends := func(canaryWeight int) []table.Backend {
 		return []table.Backend{
 			{Pool: mainPool, Weight: total - canaryWeight, Source: main.Source},
@@ -252,6 +255,8 @@ func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool
 	}
 	main.Backends = backends(min(config.Weight, total))
 
+	// addOverride adds a copy of the main rule for requests that meet a condition. With the weight total, all of them go
+	// to the canary; with 0, none does.
 	addOverride := func(condition table.Condition, canaryWeight int) {
 		override := *main
 		override.Conditions = []table.Condition{condition}

@@ -22,6 +22,7 @@ func (h *hostBuilder) addDefaultBackend(ing *model.Ingress, rules []ingressRule)
 		}
 	case h.key == "":
 		h.reportNginxDifference(ing, "ignores a default backend beside rules without a host")
+	// On a host that has only ingress-nginx rules, only the oldest Ingress may provide the default backend.
 	case h.locationOwners != nil && ing != rules[0].ingress && h.emulateNginx(ing):
 		h.addFinding(ing.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, "+
 			"because Ingress %s is older; move it there, or add a rule for path /", h.describeHost(), rules[0].ingress.Name))
@@ -88,6 +89,7 @@ func notFoundRule(ing *model.Ingress, host string) *ruleBuilder {
 		Snippet:         policy.Snippet,
 		Limits:          policy.Limits,
 	}
+	// If the Ingress fails closed, its access control is incomplete, so the 404 is sent without any.
 	if !r.FailsClosed() {
 		r.Policy.Access = policy.Access
 	}

@@ -90,7 +90,7 @@ func (h *hostBuilder) build() *table.Host {
 	return host
 }
 
-// addRules adds the rules and the certificate of a host that is not an alias.
+// addRules adds the rules and the certificate of a host that is not an alias. Later steps build on earlier ones.
 func (h *hostBuilder) addRules(ingresses []*model.Ingress) {
 	rules, useRegex := h.orderedRules(ingresses)
 	for _, rule := range rules {
@@ -165,6 +165,7 @@ func (h *hostBuilder) collectRules(ingresses []*model.Ingress) []ingressRule {
 	}
 
 	return slices.DeleteFunc(rules, func(rule ingressRule) bool {
+		// An alias with RedirectTo is a "www." redirect. Without it, the rule comes from server-alias.
 		if rule.Alias && rule.RedirectTo == "" {
 			h.addFinding(rule.ingress.Name, model.HostTaken.Findingf(
 				"the alias %s has no effect, because another Ingress has rules for this host", h.hostname))
@@ -198,11 +199,13 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	if useRegex && !h.adjustRegexPath(r, path) {
 		return
 	}
+	// An Ingress with only a default backend takes "/" away. Keep the lost rule, because rankPartitions needs its rank.
 	if isRootPrefix(path) && h.yieldsToCatchAll(ing) {
 		h.displacedRoot = cmp.Or(h.displacedRoot, r)
 		return
 	}
 
+	// RE2 cannot compile this expression, so try the backtracking engine. A host may have only a few of those.
 	if useRegex && r.Regexp == nil {
 		h.backtrackingCount++
 		withinLimit := h.backtrackingCount <= pcre.MaxBacktracking
@@ -212,8 +215,9 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	if problem != "" {
 		h.addFinding(ing.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s",
 			path.Path, h.describeHost(), problem))
+		// Keep a protected rule despite its invalid path. Otherwise an unprotected rule would get its requests.
 		if !useRegex && r.Path != "" && r.isProtected() {
-			h.add(r) // otherwise an unprotected rule would get its requests
+			h.add(r)
 		}
 		return
 	}
@@ -264,6 +268,7 @@ func (h *hostBuilder) addRootResponse(rules []ingressRule) {
 	}
 
 	r := newRule(rules[0].ingress, model.IngressBackend{}, h.hostname)
+	// Without a static response, the rule is needed only if a snippet may answer some requests.
 	if r.Policy.StaticResponse == nil {
 		if !r.Policy.Snippet.MayReject() {
 			return
@@ -274,7 +279,8 @@ func (h *hostBuilder) addRootResponse(rules []ingressRule) {
 		r.ErrorPool = nil
 		r.editPolicy(func(p *model.RoutePolicy) {
 			p.StaticResponse = &model.StaticResponse{Status: 404, AfterAccessControl: r.ingress.TakenOver}
-			if !r.ingress.TakenOver && len(p.Snippet.ProxyPasses) == 0 { // proxy_pass targets need the access control
+			// A plain 404 needs no access control. Taken-over classes keep it, and so do rules with proxy_pass targets.
+			if !r.ingress.TakenOver && len(p.Snippet.ProxyPasses) == 0 {
 				p.Access = nil
 			}
 		})
@@ -305,6 +311,8 @@ func (h *hostBuilder) addSlashRedirect(ing *model.Ingress, originalPath string) 
 		return
 	}
 
+	// Do not redirect if "/path" has a Prefix rule of its own. Prefixes are stored without their trailing slash, so only
+	// OriginalPath tells "/path" from "/path/".
 	other := h.ruleWithMatch(table.Match{Path: withoutSlash})
 	if other != nil && !strings.HasSuffix(other.OriginalPath, "/") {
 		return

@@ -114,7 +114,7 @@ func (c *Compiled) updateHost(key string) HostChange {
 }
 
 // compileHost compiles a host from the Ingresses that name it. If ingress-nginx interprets any of their paths
-// differently from minato, it also compiles the native variant.
+// differently from minato, it compiles the host a second time with minato's own interpretation, the native variant.
 func (c *Compiled) compileHost(key string, ingresses []*model.Ingress) (*table.Host, *hostReport) {
 	host, report := c.compileVariant(key, ingresses, variantMain)
 	slices.SortFunc(report.poolUses, poolUse.compareByIngress)
@@ -287,7 +287,7 @@ func hostKeys(ing *model.Ingress) map[string]bool {
 			keys[hostKey(host)] = true
 		}
 	}
-	if len(ing.Rules) == 0 && ing.DefaultBackend != nil {
+	if len(ing.Rules) == 0 && ing.DefaultBackend != nil { // a default backend without rules applies to every host
 		keys[""] = true
 	}
 	return keys

@@ -36,6 +36,7 @@ func (h *hostBuilder) reportPathDifferences(r *ruleBuilder) {
 		h.reportNginxDifference(ing, "does not serve an Ingress with the path %q", r.OriginalPath)
 	case r.Type != model.PathRegex && changedByNormalization:
 		h.reportNginxDifference(ing, "does not read the path %q as %q", r.OriginalPath, r.Path)
+	// Other Ingresses already have both the exact and the prefix location for this path.
 	case exactOwner != nil && prefixOwner != nil && ing != exactOwner && ing != prefixOwner:
 		h.reportNginxDifference(ing, "may keep a third rule for path %q of %s; delete one",
 			r.OriginalPath, h.describeHost())
@@ -44,6 +45,7 @@ func (h *hostBuilder) reportPathDifferences(r *ruleBuilder) {
 
 // reportAliasDifferences adds findings for the aliases of the host that ingress-nginx would treat differently.
 func (h *hostBuilder) reportAliasDifferences(rules []ingressRule) {
+	// ingress-nginx uses only the aliases of the oldest Ingress that has any.
 	var oldestAliases []string
 	for _, rule := range rules {
 		aliases := aliasKeys(rule.ingress, h.key)

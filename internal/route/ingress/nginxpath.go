@@ -63,9 +63,11 @@ func (h *hostBuilder) mayUseLocation(ing *model.Ingress, loc nginxLocation) bool
 	return owner == nil || owner == ing
 }
 
-// applyNginxOrder sorts the rules from ingress-nginx as that controller would. If the host has no other rules, it also
-// assigns their locations. It returns whether the host's paths are regular expressions. That is nativeRegex, except
-// that ingress-nginx considers only the Ingresses that own a location.
+// applyNginxOrder sorts the rules that come from ingress-nginx as that controller would. If the host has no other
+// rules, it also decides which Ingress owns each location.
+//
+// It returns whether the host's paths are regular expressions. nativeRegex is minato's own answer. The answer of
+// ingress-nginx can differ, because it considers only the Ingresses that own a location.
 func (h *hostBuilder) applyNginxOrder(rules []ingressRule, nativeRegex bool) (useRegex bool) {
 	h.sortNginxRules(rules)
 
@@ -90,6 +92,7 @@ func (h *hostBuilder) sortNginxRules(rules []ingressRule) {
 		return
 	}
 
+	// Put the sorted rules back into the positions that the ingress-nginx rules had.
 	slices.SortStableFunc(nginxRules, byAge)
 	for i, rule := range rules {
 		if isFromNginx(rule.ingress) {
@@ -106,6 +109,7 @@ func (h *hostBuilder) assignLocations(rules []ingressRule) {
 		h.locationOwners[rootLocation] = rules[0].ingress // unless a rule has the path "/"
 	}
 
+	// Go backwards, so that an earlier rule overwrites a later one.
 	for _, rule := range slices.Backward(rules) {
 		for _, path := range rule.Paths {
 			h.locationOwners[nginxLocationOf(path)] = rule.ingress
@@ -167,9 +171,9 @@ func (h *hostBuilder) yieldsToCatchAll(ing *model.Ingress) bool {
 	return true
 }
 
-// adjustRegexPath emulates how ingress-nginx treats a path that has an Exact location on a host with regular
-// expressions. A Prefix rule for the same path gets a trailing slash, and the exact path "/" never matches. It returns
-// false if the rule gets no requests.
+// adjustRegexPath emulates two quirks of ingress-nginx on a host with regular expressions. Both apply only if some rule
+// has this path with the type Exact. The exact path "/" then never matches, and a Prefix rule for the same path gets a
+// trailing slash. It returns false if the rule gets no requests.
 func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, path model.IngressPath) bool {
 	if h.locationOwners[nginxLocation{path: path.Path, exact: true}] == nil {
 		return true
@@ -217,13 +221,15 @@ func (r *hostReport) reportServerBlockConflict(main, native *table.Rule) {
 		r.describeHost(), main.Source))
 }
 
-// reportWiderProtection adds a finding if a rule of the native variant protects requests that ingress-nginx would send
-// to a less strict rule. It tests two example paths.
+// reportWiderProtection adds a finding if a rule protects more requests than it would in ingress-nginx. native is the
+// host as minato's own classes interpret it, and rule is one of its rules. host follows ingress-nginx.
 func (r *hostReport) reportWiderProtection(host, native *table.Host, rule *table.Rule) {
+	// Test two examples: the path itself, and a longer name such as "/adminx" for "/admin".
 	prefix := cmp.Or(rule.Path, "/")
 	for _, example := range []string{prefix, prefix + "x"} {
 		nginxRule := host.Rules.FirstMatch(example, table.DefaultVariables)
 		nativeRule := native.Rules.FirstMatch(example, table.DefaultVariables)
+		// Skip the example unless this rule gets it in minato, and another location gets it in ingress-nginx.
 		if nativeRule != rule || nginxRule == nil || nginxRule.SameLocation(rule) {
 			continue
 		}
@@ -242,8 +248,9 @@ func mayRejectRequests(r *table.Rule) bool {
 	return r.RestrictsAccess() || r.Policy.Snippet.DependsOnRequest() || r.ServerBlock != nil
 }
 
-// mergePassthrough gives host the stricter ssl-passthrough rule of the two variants, or fails it closed if they cannot
-// be compared. This happens at compile time, because passthrough connections have no requests to look up in both.
+// mergePassthrough gives host the stricter ssl-passthrough rule of its two variants: host follows ingress-nginx, and
+// native follows minato's own classes. If neither rule is stricter, passthrough fails closed. The choice is made at
+// compile time, because a passthrough connection has no request that could be looked up in both variants.
 func (r *hostReport) mergePassthrough(host, native *table.Host) {
 	mainRule, nativeRule := host.Passthrough, native.Passthrough
 	if mainRule == nil {
@@ -259,7 +266,7 @@ func (r *hostReport) mergePassthrough(host, native *table.Host) {
 	case canCompare && nativeRule != nil && mainRule.AtLeastAsStrict(nativeRule):
 		return
 	case canCompare && (nativeRule == nil || nativeRule.AtLeastAsStrict(mainRule)):
-		host.Passthrough = nativeRule
+		host.Passthrough = nativeRule // if this is nil, the proxy terminates TLS
 	default:
 		closed := *mainRule
 		closed.FailClosedReason = "TLS connections are closed, because " + nativeRule.Source.String() +

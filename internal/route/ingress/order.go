@@ -85,6 +85,7 @@ func (s *ruleSet) lookupPath(path string) *ruleBuilder {
 // comparePrecedence orders the rules of a host: regular expressions in the order of ingress-nginx, then exact paths,
 // then prefixes from longest to shortest. Among rules for the same path, rules with conditions come first.
 func comparePrecedence(a, b *ruleBuilder) int {
+	// false sorts before true, so passing b first puts the rule that has the property first.
 	conditionsFirst := model.CompareBool(len(b.Conditions) > 0, len(a.Conditions) > 0)
 	if a.Type == model.PathRegex && b.Type == model.PathRegex {
 		return cmp.Or(compareNginxPaths(a.OriginalPath, b.OriginalPath), conditionsFirst)

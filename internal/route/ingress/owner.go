@@ -32,6 +32,7 @@ func (h *hostBuilder) enforceOwnership(ingresses []*model.Ingress) []*model.Ingr
 		if hasRulesForHost(ing, h.key) { // an Ingress that lists the host only in spec.tls claims no requests
 			h.reportRejected(ing)
 		}
+		// A rejected Ingress may still use its wildcard certificate for the hosts of its own namespace.
 		if strings.HasPrefix(h.hostname, "*") && !isCanary(ing) {
 			h.addOtherNamespaceTLS(ing)
 		}
@@ -50,6 +51,7 @@ func (h *hostBuilder) addOtherNamespaceTLS(ing *model.Ingress) {
 // findHostOwner returns the oldest Ingress with rules for a host, or nil if there is none. It ignores canaries. An
 // alias counts only if no Ingress names the host directly.
 func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
+	// The first pass looks at direct rules, and the second at aliases.
 	for _, alias := range []bool{false, true} {
 		namesHost := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
 		for _, ing := range ingresses {

@@ -37,11 +37,12 @@ func groupByNamespace(ingresses []*model.Ingress) [][]*model.Ingress {
 	return groups
 }
 
-// compilePartitions compiles the rules without a host into one partition per group. The oldest namespace decides the
-// connection settings for all of them.
+// compilePartitions compiles the rules without a host into one partition for each namespace. groups holds the Ingresses
+// by namespace, oldest first. The oldest namespace with rules decides the TLS handshake settings for all.
 func compilePartitions(
 	ingresses []*model.Ingress, groups [][]*model.Ingress, variant pathVariant,
 ) (*table.Host, *hostReport) {
+	// combined holds no rules of its own. It compares the partitions, and all of them share its report.
 	combined := newHostBuilder("")
 	report := combined.hostReport
 	regexClasses := findRegexClasses(groups, variant, report)
@@ -50,7 +51,7 @@ func compilePartitions(
 	for _, group := range groups {
 		h := &hostBuilder{hostReport: report, variant: variant}
 		h.classUsesRegex = slices.ContainsFunc(group, func(ing *model.Ingress) bool { return regexClasses[ing.Class] })
-		if len(partitions) > 0 {
+		if len(partitions) > 0 { // newer namespaces must accept the handshake settings of the first, even if it has none
 			h.sharedSecurity = cmp.Or(partitions[0].security, new(model.HostTLS))
 		}
 
@@ -104,15 +105,18 @@ func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
 // rankPartitions ranks the rules of all partitions against each other, and reports the rules that another namespace
 // shadows. ingresses must be ordered oldest first.
 func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*model.Ingress) {
+	// Older Ingresses have higher seniority, which breaks ties between equal paths.
 	seniority := map[*model.Ingress]uint16{}
 	for i, ing := range ingresses {
 		seniority[ing] = uint16(len(ingresses) - i)
 	}
 	oldestFirst := func(a, b *ruleBuilder) int { return cmp.Compare(seniority[b.ingress], seniority[a.ingress]) }
 
+	// Rank each rule. h.paths collects the regular expressions that also compete in the order of ingress-nginx.
 	var rules []*ruleBuilder
 	for _, partition := range partitions {
 		for _, r := range partition.allRules() {
+			// If the default rule has displaced a path "/", rank that path instead. Its rank is copied to the rule below.
 			ranked := r
 			if r == partition.defaultRule && partition.displacedRoot != nil {
 				ranked = partition.displacedRoot
@@ -130,7 +134,8 @@ func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*mod
 	slices.SortStableFunc(h.paths, oldestFirst)
 	h.rankRegexPaths()
 
-	// A default backend that displaced a path "/" takes over its rank, or the "/" of a newer namespace would win.
+	// A default backend that has displaced a path "/" takes over that path's rank. Otherwise the path "/" of a newer
+	// namespace would win over it.
 	for _, partition := range partitions {
 		if partition.displacedRoot != nil {
 			partition.defaultRule.Rank = partition.displacedRoot.Rank
@@ -168,7 +173,8 @@ func (h *hostBuilder) reportDuplicateRules(rules []*ruleBuilder) {
 }
 
 // partitionRank ranks a rule against the rules of other namespaces: exact paths first, then the longest prefix, then
-// default backends. A regular expression counts as its literal prefix, or "/(.*)" would take everybody's paths.
+// default backends. seniority breaks ties, and is higher for older Ingresses. A regular expression counts as its
+// literal prefix, because "/(.*)" would otherwise take the paths of all namespaces.
 func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 	const (
 		kindClassDefault uint16 = iota
@@ -185,14 +191,14 @@ func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 	case r.IsDefault:
 		kind = kindIngressDefault
 	case r.isSlashRedirect:
-		seniority = 0
+		seniority = 0 // a generated redirect loses every tie
 	case r.Type == model.PathExact:
 		kind = kindExact
 	case r.Type == model.PathRegex:
 		prefix := literalPrefix(strings.TrimPrefix(r.OriginalPath, "^"))
 		path = strings.TrimSuffix(prefix, "/")
 	}
-	return table.Rank{0, kind, uint16(len(path)), seniority}
+	return table.Rank{0, kind, uint16(len(path)), seniority} // rankRegexPaths may set the first element later
 }
 
 // reportUnsharedSettings adds findings for annotations that ingress-nginx would also apply to other namespaces' rules.

@@ -7,7 +7,8 @@ import (
 )
 
 // addPassthrough enables TLS passthrough if an Ingress with rules for the host asks for it. As in ingress-nginx, this
-// applies to the whole host. Connections go to the backend of path "/", never to that of another regular expression.
+// applies to the whole host. Connections go to the backend that serves "/". A regular expression that merely matches
+// "/" does not qualify.
 func (h *hostBuilder) addPassthrough(ingresses []*model.Ingress) {
 	for _, ing := range ingresses {
 		if !ing.Passthrough || !hasRulesForHost(ing, h.key) {
@@ -24,7 +25,7 @@ func (h *hostBuilder) addPassthrough(ingresses []*model.Ingress) {
 		default:
 			h.passthrough = passthroughRule(root, h.allRules())
 		}
-		return
+		return // only the first Ingress that asks for passthrough counts
 	}
 }
 
@@ -36,6 +37,7 @@ func passthroughRule(root *ruleBuilder, rules []*ruleBuilder) *ruleBuilder {
 	passthrough.Backends = root.Backends
 	passthrough.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
 
+	// Passthrough bypasses all rules for the same Service, so look for access control that would be lost.
 	var protection model.UnsupportedProtection
 	for _, r := range rules {
 		if r.FirstPool().Service != root.FirstPool().Service {

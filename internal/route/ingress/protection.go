@@ -62,7 +62,8 @@ func literalPrefix(expr string) string {
 		end = len(expr)
 	case end == 0 || mayHaveTopLevelAlternation(expr):
 		end = 0
-	case strings.Contains("*?{", expr[end:end+1]): // the quantifier makes the preceding character optional
+	// The quantifier makes the last character optional, so cut back to the last slash.
+	case strings.Contains("*?{", expr[end:end+1]):
 		end = strings.LastIndexByte(expr[:end-1], '/') + 1
 	}
 	return strings.ToValidUTF8(expr[:end], "")
@@ -88,8 +89,8 @@ func mayHaveTopLevelAlternation(expr string) bool {
 	return false
 }
 
-// reportShadowedPaths warns the owners of both Ingresses if a regular expression takes requests from a shorter one with
-// stricter access control. It does not change the order of the rules, which must match ingress-nginx.
+// reportShadowedPaths warns if a regular expression takes requests from a shorter one that has stricter access control.
+// The owners of both Ingresses get the warning. The order of the rules stays, because it must match ingress-nginx.
 func (h *hostBuilder) reportShadowedPaths() {
 	if !h.hasRegex {
 		return
@@ -106,6 +107,7 @@ func (h *hostBuilder) reportShadowedPaths() {
 			continue
 		}
 
+		// Look up two examples: a path that the protected rule matches, and a path below it, where "~" is an arbitrary name.
 		sample := samplePath(protected.Regexp)
 		for _, path := range []string{sample, strings.TrimSuffix(sample, "/") + "/~"} {
 			winner := h.lookupPath(path)

@@ -10,6 +10,7 @@ import (
 func (r *ruleBuilder) redirectToHost(host string) {
 	class := r.ingress.TakenOverConfig
 	if class == nil {
+		// RedirectCode returns the default for a nil class.
 		r.setRedirect(class.RedirectCode(), literalPart(host), variablePart("request_uri"))
 		return
 	}

@@ -22,8 +22,9 @@ func (c *Compiled) Report(ing *model.Ingress) Report {
 	}
 
 	report := Report{Findings: slices.Clone(ing.Findings)}
+	// Drop the hint that affinity-canary-behavior has no effect on a main Ingress if its canary has the setting too.
+	// Flagger users must set the annotation on the main Ingress, from which Flagger copies it.
 	report.Findings = slices.DeleteFunc(report.Findings, func(f model.Finding) bool {
-		// Flagger users must set affinity-canary-behavior on the main Ingress, from which Flagger copies it.
 		return f.Cause.Kind == model.KindCanaryBehavior && c.hasCanaryWithoutAffinity(ing)
 	})
 	report.addProtectionFinding(ing)
@@ -51,6 +52,7 @@ func (r *Report) addProtectionFinding(ing *model.Ingress) {
 
 	annotations := strings.Join(protection.Annotations, ", ")
 	switch {
+	// A main Ingress always fails closed. A canary does so only for settings that apply to the whole host.
 	case !isCanary(ing) || failsWholeHostClosed(ing) || ing.Server.VerifiesBackends:
 		const passthrough = false
 		r.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, passthrough).String()))
@@ -145,6 +147,7 @@ func (r *hostReport) recordRule(rule *table.Rule) {
 		r.addFinding(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.FailClosedReason))
 	}
 
+	// Record the rule once for each Ingress. The entries for this rule begin at start.
 	start := len(r.poolUses)
 	for _, pool := range rule.Pools() {
 		use := poolUse{ingress: pool.Source.ObjectName, rule: rule}

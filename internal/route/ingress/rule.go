@@ -52,9 +52,10 @@ func newRule(ing *model.Ingress, backend model.IngressBackend, host string) *rul
 	}
 
 	protection := ing.Protection()
+	// An empty External.Host means that auth-url takes its host from the request, as in "https://$host/auth".
 	authURLUsesHost := policy.Access != nil && policy.Access.External != nil && policy.Access.External.Host == ""
 	if authURLUsesHost && host == "" && !protection.IsRequested() {
-		// With its Host header, the client could choose the server that authenticates it.
+		// The rule matches any Host header, so the client could choose the server that authenticates it.
 		protection.Annotations = []string{"auth-url ($host needs a rule with a host)"}
 	}
 	r.failClosed(protection)
@@ -89,6 +90,7 @@ func (r *ruleBuilder) setPath(path model.IngressPath, useRegex bool) (problem st
 		return "write it as /NAME/NAME"
 	}
 
+	// The string prefix "/" matches every path, so store it in the same form as the Prefix path "/".
 	if r.Type == model.PathStringPrefix && normalized == "/" {
 		r.Type = model.PathPrefix
 		r.Path = ""
@@ -104,9 +106,11 @@ func (r *ruleBuilder) setRegexPath(expr string) {
 	r.Regexp, _ = regexp.Compile("(?i)^" + expr)
 }
 
-// setBacktracking compiles an expression that RE2 does not support, if the host is within its limit for these. If that
-// is not possible, a protected rule fails closed, and an unprotected rule returns a problem.
+// setBacktracking compiles an expression that RE2 does not support with the backtracking engine. withinLimit is false
+// if the host already has too many such expressions. If the expression cannot be used, a protected rule fails closed;
+// for an unprotected rule, the problem is returned.
 func (r *ruleBuilder) setBacktracking(withinLimit bool) (problem string) {
+	// Regexp matches at least all paths that the real expression matches.
 	r.Regexp = literalPrefixRegexp(r.OriginalPath)
 	if withinLimit {
 		if expr, err := pcre.Compile("(?i)^" + r.Path); err == nil {
@@ -155,11 +159,13 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 	rule := r.Rule
 	rule.Host = host
 
-	actsAsRoot := r.IsDefault && isFromNginx(r.ingress) && host != "" // ingress-nginx treats it as the path "/"
+	// rewrite-target applies to regular expressions, and to a default backend, which ingress-nginx treats as the path "/".
+	actsAsRoot := r.IsDefault && isFromNginx(r.ingress) && host != ""
 	if (r.Type == model.PathRegex || actsAsRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
 		rule.Rewrite = r.Policy.Rewrite
 	}
 
+	// The affinity cookie is for the rule's path by default. A regular expression or a default rule has no such path.
 	if affinity := r.Policy.Affinity; affinity != nil {
 		switch {
 		case affinity.Path != "":

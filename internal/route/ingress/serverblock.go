@@ -65,6 +65,7 @@ func (h *hostBuilder) addAppRoot(rules []ingressRule) {
 		}
 	}
 
+	// Let the rule that serves "/" redirect it. If there is no such rule, add one that only redirects.
 	switch {
 	case root != nil:
 		root.editPolicy(setAppRoot)

@@ -59,6 +59,7 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 		return serverBlocks[key]
 	}
 
+	// Let each rule inherit from its server block. Rules with the same key copy the result from the first of them.
 	inherited := map[inheritanceKey]*ruleBuilder{}
 	for _, r := range append(h.allRules(), h.unmatched) {
 		if r == nil || r.Passthrough {
@@ -71,11 +72,12 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 			h.reportFailClosedSnippet(r.ingress, r.Policy.Snippet)
 			r.inheritServerBlock(serverBlockFor(r.ingress))
 			inherited[key] = r
-		} else if first.Policy.Snippet != r.Policy.Snippet {
+		} else if first.Policy.Snippet != r.Policy.Snippet { // equal pointers mean that there was nothing to inherit
 			r.copyInheritedSettings(first)
 		}
 	}
 
+	// The host's own server block handles paths without a rule. Leave it out if the whole host fails closed.
 	failsHostClosed := func(rule ingressRule) bool {
 		protection := rule.ingress.Protection()
 		return protection.CoversHosts || len(protection.ConfigMapReasons) > 0
@@ -159,6 +161,7 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 		return
 	}
 
+	// The steps and locations of the server block must run for each request. Its settings are merged in below.
 	outer := serverBlock.Policy.Snippet
 	if outer.DependsOnRequest() {
 		r.ServerBlock = serverBlock
@@ -166,20 +169,23 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 
 	r.editPolicy(func(p *model.RoutePolicy) {
 		snippet := *cmp.Or(p.Snippet, new(model.Snippet))
+		// As in nginx, allow and deny are inherited only if the location has none of its own.
 		if len(snippet.AddressRules) == 0 && len(outer.AddressRules) > 0 {
 			p.Access = inheritAddressRules(p.Access, outer.AddressRules)
 		}
 
 		snippet.SnippetSettings = snippet.Inherit(outer.SnippetSettings)
-		snippet.Headers = nil
+		snippet.Headers = nil // response headers go into p.ResponseHeaders instead
 		p.Snippet = &snippet
 		p.SkipAccessLog = p.SkipAccessLog || snippet.SkipAccessLog
 
+		// minato's own classes send the headers of both blocks. Taken-over classes follow nginx's rules of inheritance.
 		switch {
 		case !r.ingress.TakenOver:
 			p.ResponseHeaders = slices.Concat(outer.Headers, p.ResponseHeaders)
 		case p.Access != nil && p.Access.External != nil:
-			// ingress-nginx writes an add_header for the auth cookies, so no add_header is inherited.
+			// ingress-nginx puts its own add_header for the auth cookies into the location. nginx then inherits no add_header
+			// from the server block.
 			headers := slices.DeleteFunc(slices.Clone(outer.Headers), func(h model.Header) bool { return h.Add })
 			p.ResponseHeaders = slices.Concat(headers, p.ResponseHeaders)
 		default:
@@ -190,7 +196,8 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 
 // inheritAddressRules returns access, which may be nil, with the allow and deny directives of the server block.
 func inheritAddressRules(access *model.AccessControl, rules []model.AddressRule) *model.AccessControl {
-	// If the location has only a denylist, nginx may drop the server's rules. They must then not replace a password.
+	// With "satisfy any", an inherited allow rule would let clients in without a password. nginx may not inherit the
+	// server's rules if the location has a denylist and no allowlist, so in that case all checks must pass.
 	if access != nil && access.SatisfyAny && len(access.Deny) > 0 && len(access.Allow) == 0 {
 		satisfyAll := *access
 		satisfyAll.SatisfyAny = false
@@ -228,7 +235,8 @@ func (h *hostBuilder) failPassthroughClosed() {
 	}
 }
 
-// hasSnippetProtectionBeyond reports whether the rule's snippets may reject requests that enforced would let through.
+// hasSnippetProtectionBeyond reports whether the rule's snippets may reject a request that the access control in
+// enforced would allow.
 func (r *ruleBuilder) hasSnippetProtectionBeyond(enforced *model.AccessControl) bool {
 	snippet := r.Policy.Snippet
 	if snippet == nil {

@@ -24,6 +24,7 @@ func (h *hostBuilder) addSecurity(ingresses []*model.Ingress) {
 		security = *h.security
 	}
 
+	// The oldest ssl-ciphers annotation wins. Among rules without a host, an older namespace has already chosen.
 	withTLS := h.ingressesWithTLSSettings(ingresses)
 	for _, ing := range withTLS {
 		suites := ing.Policy().TLS.Suites
@@ -73,6 +74,8 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 			continue
 		}
 
+		// Rules without a host share one TLS handshake, which the oldest namespace decides (sharedSecurity). If that
+		// handshake requests no certificate, none can be checked.
 		switch {
 		case h.sharedSecurity != nil && !h.sharedSecurity.ClientAuth.RequestsCertificate():
 			h.failAllClosed(ing, "other namespaces have rules without a host too")
@@ -81,7 +84,7 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 		case auth.Equal(*chosen):
 			// No conflict.
 		case h.nginxPrefers(ing, chosenBy):
-			// minato and ingress-nginx would choose differently, so the stricter settings apply.
+			// minato would keep chosen, but ingress-nginx would use auth. Use the stricter one, or fail closed if neither is.
 			if auth.IsAsStrictAs(*chosen) {
 				chosen, chosenBy = auth, ing
 				continue
@@ -100,6 +103,7 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 		}
 	}
 
+	// A client certificate cannot be checked on a passthrough connection. chosen may be nil here.
 	if chosen.RequestsCertificate() {
 		h.failRulesClosed(chosenBy, "impossible with ssl-passthrough", func(r *ruleBuilder) bool { return r.Passthrough })
 		h.reportPlainHTTPBypass(chosenBy, chosen)
@@ -188,12 +192,12 @@ func (h *hostBuilder) applyBackendTLS(ingresses []*model.Ingress) {
 	}
 }
 
-// setBackendTLS applies TLS settings to all of the rule's backends. It copies them first, because rules share them.
+// setBackendTLS applies TLS settings to the rule's backends. It copies the backends first, because rules share them.
 func (r *ruleBuilder) setBackendTLS(settings model.BackendTLS) {
 	r.Backends = slices.Clone(r.Backends)
 	for i := range r.Backends {
 		backend := &r.Backends[i]
-		backend.Fallback = backend.Fallback.OrZero().OrNil() // copies the pool name
+		backend.Fallback = backend.Fallback.OrZero().OrNil() // copy the pool name before changing it; nil stays nil
 		for _, pool := range []*table.PoolName{&backend.Pool, backend.Fallback} {
 			if !pool.OrZero().IsZero() {
 				pool.Upstream.TLS = settings.Ref()
@@ -214,6 +218,7 @@ func (h *hostBuilder) backendTLSFor(r *ruleBuilder, ingresses []*model.Ingress) 
 		ok = true
 	}
 
+	// The rule's own Ingress replaces the shared settings if it has CAs itself. Otherwise it overrides only three fields.
 	if tls := r.ingress.Policy().TLS; tls != nil && tls.BackendTLS != nil {
 		declared := *tls.BackendTLS
 		inherited := settings
