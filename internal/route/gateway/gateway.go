@@ -59,6 +59,7 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 		return c, Changes{}
 	}
 
+	// Replace each changed route: remove its old rules, and add the new ones.
 	edits := hostEdits{}
 	for ref := range routes {
 		edits.removeRoute(c.api.Route(ref))
@@ -74,6 +75,7 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 		staleListeners[key.listener] = struct{}{}
 	}
 
+	// Rebuild the ports of changed Gateways, and then put the rebuilt hosts into the ports of their listeners.
 	for _, name := range gateways {
 		next.replaceGateway(c.api.Gateway(name), api.Gateway(name))
 	}
@@ -134,7 +136,7 @@ func (c *Compiled) removeGateway(gw *model.Gateway) {
 	}
 
 	for _, listener := range gw.AllListeners() {
-		// A ListenerSet may have moved to a Gateway that was already rebuilt.
+		// Keep the placement if it names another Gateway. A ListenerSet may have moved to one that was already rebuilt.
 		placement, _ := c.placements.Get(listener.Ref)
 		if placement.port.gateway == gw.Ref.ObjectName {
 			c.placements = c.placements.Delete(listener.Ref)
@@ -157,9 +159,10 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 			PublicPort: spec.Number,
 			Controller: gw.Parameters,
 			HTTP3:      spec.HTTP3,
-			TLS:        true, // unless a valid listener says otherwise; see Listener.MissingCertificate
+			TLS:        true, // stays true if no listener is valid, because only a TLS listener keeps its port then
 		}
 
+		// Add the valid listeners first. Then let the invalid ones reserve the hostnames that are still free.
 		for _, listener := range listeners {
 			if listener.Port == spec.Number && listener.Protocol.IsProxied() && listener.Valid {
 				c.addListener(port, listener)
@@ -221,6 +224,7 @@ func (c *Compiled) Port(gateway model.ObjectName, number uint16) *table.Port {
 
 // AddPorts returns t with the ports of older replaced by the ports of c. It omits ports that have no target port.
 func (c *Compiled) AddPorts(t table.Table, older *Compiled) table.Table {
+	// Remove all old ports before adding the new ones, because a target port may move between Gateways.
 	var added []*table.Port
 	c.ports.Diff(older.ports, func(_ portKey, old, updated *table.Port) {
 		if old != nil && old.Number != 0 {

@@ -32,8 +32,8 @@ func (e hostEdits) forHost(key hostKey) *hostEdit {
 	return e[key]
 }
 
-// routeHosts maps each host that a route is attached to to its Gateway. It returns nil for a nil route, and for TCP and
-// UDP routes, which the proxy does not serve.
+// routeHosts returns the hosts that a route is attached to, each with its Gateway. It returns nil for a nil route, and
+// for TCP and UDP routes, which the proxy does not serve.
 func routeHosts(route *model.Route) map[hostKey]model.ObjectName {
 	if route == nil || route.Ref.Kind == model.KindTCPRoute || route.Ref.Kind == model.KindUDPRoute {
 		return nil

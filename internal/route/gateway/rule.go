@@ -16,7 +16,7 @@ func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
 	var rules []*table.Rule
 	for i := range route.Rules {
 		base := compileAction(route, i, gw)
-		if route.Ref.Kind == model.KindTLSRoute {
+		if route.Ref.Kind == model.KindTLSRoute { // a TLSRoute has no matches, so its rule takes all connections
 			base.Passthrough = true
 			rules = append(rules, &base)
 		}
@@ -32,6 +32,7 @@ func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
 			rule.OriginalPath = spec.Path
 			rule.Rank = rankMatch(route.Ref.Kind, spec, match)
 			rules = append(rules, &rule)
+			// A gRPC match for all methods gets a second rule, which wins over HTTPRoutes for gRPC requests only.
 			if route.Ref.Kind == model.KindGRPCRoute && spec.ServiceLength+spec.MethodLength == 0 {
 				rules = append(rules, restrictToGRPC(rule))
 			}
@@ -56,6 +57,7 @@ func compileAction(route *model.Route, index int, gw *model.Gateway) table.Rule 
 		}
 	}
 
+	// A rule that neither redirects nor has a usable backend only ever answers with an error.
 	isUsable := func(b table.Backend) bool { return b.ErrorStatus == 0 || b.Policy != nil }
 	rule.ResponseBlocksAccess = rule.Policy.Redirect == nil && !slices.ContainsFunc(rule.Backends, isUsable)
 	return rule
@@ -63,9 +65,9 @@ func compileAction(route *model.Route, index int, gw *model.Gateway) table.Rule 
 
 var grpcContentType = regexp.MustCompile(`^application/grpc`)
 
-// restrictToGRPC returns a copy of a GRPCRoute rule for all methods that matches only gRPC requests. The copy ranks
-// above the path "/" of an HTTPRoute with the same hostname and the original below it, so each route gets its own
-// clients.
+// restrictToGRPC copies a GRPCRoute rule that matches all methods, and makes the copy match only gRPC requests. An
+// HTTPRoute with the same hostname may have the path "/". The copy ranks above that path and the original below it, so
+// gRPC clients reach the GRPCRoute and all others reach the HTTPRoute.
 func restrictToGRPC(rule table.Rule) *table.Rule {
 	isGRPC := table.HeaderCondition("content-type", "").WithPattern(grpcContentType)
 	rule.Conditions = append(slices.Clip(rule.Conditions), isGRPC)
@@ -133,6 +135,7 @@ func compileMatch(spec model.RouteMatch) (match table.Match, ok bool) {
 	if spec.Type != model.PathRegex {
 		var err error
 		match.Path, err = table.NormalizeRulePath(spec.Path, spec.Type == model.PathExact)
+		// An ambiguous path comes back with an error too. Its rule is kept, so that its requests fail.
 		if err != nil && match.Path == "" {
 			return match, false
 		}
@@ -174,6 +177,7 @@ const (
 // match has a method, the number of headers and the number of query parameters.
 func rankMatch(kind string, spec model.RouteMatch, match table.Match) table.Rank {
 	headers := uint16(len(spec.Headers))
+	// A gRPC match ranks by the lengths of its service and its method.
 	if spec.ServiceLength+spec.MethodLength > 0 {
 		return table.Rank{rankGRPCMethod, uint16(spec.ServiceLength), uint16(spec.MethodLength), headers}
 	}
