@@ -189,6 +189,7 @@ func (a *Announcement) CanForward(node string) bool {
 	if a.election == nil || node == a.Node || a.cluster.NodeByName(node) == nil {
 		return false
 	}
+	// These two reasons mean that the node is fit and has an endpoint, but has lost to another node.
 	_, reason, _ := a.election.explainNode(a.cluster, a.cluster.NodeByName(node))
 	return reason == NotElected || reason == OnlyTerminating
 }
@@ -273,6 +274,7 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 
 	l2Ads := matchingL2Advertisements(pool, services)
 	bgpAds := matchingBGPAdvertisements(pool, services)
+	// The eligibility is still set, because HasEndpointForNode needs it to drain routes that were advertised until now.
 	if len(l2Ads)+len(bgpAds) == 0 {
 		a.Reason = NoAdvertisement
 		a.eligibility = newEligibility(addr, services)
@@ -292,9 +294,11 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 	a.eligibility = newEligibility(addr, services)
 	a.bgpAdvertisements = bgpAds
 	if len(l2Ads) == 0 {
-		return a
+		return a // the address is advertised only by BGP, which needs no election
 	}
 
+	// Elect the announcer on the LAN. During a migration, the other load balancer keeps every address that it can still
+	// announce there.
 	e := r.newElection(a.eligibility, l2Ads, previous)
 	leftToOtherLoadBalancer := r.hasOtherLoadBalancer() && r.otherLoadBalancerCanAnnounce(e)
 	if !leftToOtherLoadBalancer {

@@ -16,7 +16,7 @@ const (
 	NumBuckets = 256
 	// MaxNodesPerBucket is the maximum number of nodes that are tried for one connection.
 	MaxNodesPerBucket = 8
-	// maxFinalists is how many of a bucket's highest-scoring nodes balanceBuckets may choose from.
+	// maxFinalists limits the nodes that may receive a bucket's new connections to those with the highest scores.
 	maxFinalists = 3
 )
 
@@ -28,6 +28,8 @@ const (
 func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 	scores := bucketScores(members)
 
+	// Sort each bucket's members: those with endpoints first, then by descending score. The first few members that accept
+	// new connections are the bucket's finalists.
 	var finalists [NumBuckets][]int
 	for bucket := range orders {
 		order := make([]int, len(members))
@@ -73,6 +75,7 @@ func bucketScores(members []DSRMember) [][NumBuckets]uint64 {
 	for i, member := range members {
 		seed := sha256.Sum256([]byte(member.Node))
 		rng := rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))
+		// Draw in rounds, each with one number for every bucket.
 		for draw := range max(member.Weight, 1) * NumBuckets {
 			bucket := draw % NumBuckets
 			scores[i][bucket] = max(scores[i][bucket], rng.Uint64())
@@ -88,13 +91,15 @@ func balanceBuckets(members []DSRMember, finalists *[NumBuckets][]int) (chosen [
 		return nil
 	}
 
+	// Start with the highest-scoring finalist of each bucket.
 	bucketCounts := make([]int, len(members))
 	for _, nodes := range finalists {
 		chosen = append(chosen, nodes[0])
 		bucketCounts[nodes[0]]++
 	}
 
-	// A bucket only moves if that lowers the sum of count²/weight over all members, so the loop terminates.
+	// Move buckets to other finalists as long as that lowers the sum of count²/weight over all members, so the loop
+	// terminates. cost and gain are the changes of that sum for the two members, multiplied by both weights.
 	for moved := true; moved; {
 		moved = false
 		for bucket, nodes := range finalists {

@@ -10,7 +10,7 @@ import (
 type cluster struct {
 	*model.Snapshot
 	includedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
-	electionV2    bool // see allSupportElectionV2
+	electionV2    bool // all agents support the second version of the election; see allSupportElectionV2
 }
 
 // withChanges returns a copy of c that is updated to the given snapshot.
@@ -34,8 +34,8 @@ func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cl
 // allSupportElectionV2 reports whether the election may use the rules in sharing.go and edge.go. Each agent computes
 // the election on its own, so every agent that may announce must have advertised support for these rules.
 //
-// It is enough that one agent has seen all peers. An agent therefore agrees with the others even if it started after a
-// node died, or receives no heartbeats from one node.
+// The peers listed here may be incomplete, so at least one of them must report that it has seen all agents. That need
+// not be this agent, which may have started after a node died, or may receive no heartbeats from one node.
 func allSupportElectionV2(peers []model.Peer) bool {
 	anySeenAll := false
 	for _, peer := range peers {
@@ -68,10 +68,6 @@ func (c candidate) isRecoveringOrLeaving() bool {
 
 // evaluateNode determines whether a node is fit to announce addresses. The exclude-from-external-load-balancers label
 // is ignored if every node has it, as in a single-node cluster.
-//
-// An agent whose heartbeats arrive counts as alive even if its pod is not ready yet, because agents that do not read
-// the agents' Service expect it to announce. This does not apply to an agent that hears only itself: the other agents
-// do not hear it either.
 func (c cluster) evaluateNode(node *model.Node) candidate {
 	result := candidate{Node: node}
 	state := model.PeerHealthy
@@ -82,13 +78,13 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 		result.lanInterfaces = c.Peers[i].Interfaces
 		result.supportsDSR = c.Peers[i].SupportsDSR
 		state = c.Peers[i].State
-		hasHeartbeats = len(c.Peers) > 1
+		hasHeartbeats = len(c.Peers) > 1 // an agent that hears only itself is not heard by the others either
 	}
 
 	switch {
 	case !node.Ready:
 		result.unfitReason = NodeNotReady
-	case state >= model.PeerDead:
+	case state >= model.PeerDead: // dead or stopped
 		result.unfitReason = NodeDead
 	case state == model.PeerPartitioned:
 		result.unfitReason = NodePartitioned
@@ -96,6 +92,8 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 		result.unfitReason = ExcludedByLabel
 		result.onlyExcluded = hasHeartbeats || !c.LacksAgent(node.Name)
 	case !hasHeartbeats && c.LacksAgent(node.Name):
+		// Heartbeats outweigh the API here: an agent whose pod is not ready yet still counts as alive, because agents that do
+		// not read the agents' Service expect it to announce.
 		result.unfitReason = NoAgent
 	case state == model.PeerNew:
 		result.unfitReason = NodeRecovering
@@ -116,7 +114,7 @@ const (
 	rankReadyDemoted
 	rankTerminating // the node's endpoints are serving, but terminating
 	rankTerminatingDemoted
-	rankSharesOnly // the node serves only ports with Service.Shares, which every node does
+	rankSharesOnly // the node serves only ports that lead to other Services (Service.Shares), as every node does
 	rankSharesOnlyDemoted
 	numRanks
 )

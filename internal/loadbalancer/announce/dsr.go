@@ -61,6 +61,8 @@ func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, 
 
 	port := DSRPort{AddrPort: frontend.Addr, Service: svc.Name}
 	for _, c := range candidates {
+		// A usable node is still skipped if another node has a better priority. bestPriority is nil only if no node is
+		// usable.
 		if c.skipReason == 0 {
 			c.skipReason = c.priority.skipReason(*bestPriority)
 		}
@@ -71,6 +73,7 @@ func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, 
 			port.SkippedNodes = append(port.SkippedNodes, SkippedNode{Node: c.Node, Reason: c.skipReason})
 		}
 
+		// A skipped node stays a member, with weight 0, because it may still hold open connections.
 		if c.isMember {
 			c.MissesHeartbeats = c.Weight == 0 && (c.peerState == model.PeerDead || c.peerState == model.PeerStopped)
 			port.Members = append(port.Members, c.DSRMember)
@@ -102,12 +105,15 @@ func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend
 			c.numEndpoints = len(usable.Backends)
 		}
 
+		// A node is a member if packets can be passed to it. A node that misses heartbeats stays a member until its
+		// connections may be reset.
 		c.skipReason = dsrUnreachableReason(peer, c.Addr, subnets)
 		if peer.State == model.PeerDead && (c.skipReason != 0 || mayResetDeadNodeConns(svc, node)) {
 			c.skipReason = NodeDead
 		}
 
 		c.isMember = c.skipReason == 0
+		// Only a healthy member with usable endpoints gets a priority, and so competes for new connections.
 		if c.isMember {
 			c.priority, c.skipReason = a.nodeDSRPriority(node, usable)
 		}
@@ -162,6 +168,8 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 	}
 
 	cand := a.cluster.evaluateNode(node)
+	// Score the node as in the election. If a node without a pod may announce the address, a node that no L2Advertisement
+	// selects may receive connections too, at a lower priority.
 	s, reason := a.election.scoreNode(cand)
 	unselected := reason == NotSelectedForL2 && a.election.allowsEdgeAnnouncer()
 	if unselected {
@@ -174,6 +182,7 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 		return dsrPriority{}, NoCarrier
 	}
 
+	// Fallback means that the node has only terminating endpoints.
 	if usable.Fallback {
 		s.rank += rankTerminating
 	}

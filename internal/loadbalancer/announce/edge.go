@@ -25,6 +25,7 @@ func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 		node := c.NodeByName(name)
 		return node != nil && !permissionForNode(node, e.advertisements).granted
 	}
+	// A node without a pod is needed if no node has won, and the pods run on nodes that no L2Advertisement selects.
 	needsEdgeNode := e.winner.node == "" && e.usesDSR() && slices.ContainsFunc(e.endpointNodes, isUnselected)
 
 	switch {
@@ -64,6 +65,7 @@ func (e *election) canReceiveDSR(cand candidate) bool {
 		return false
 	}
 
+	// The node must have an endpoint of a Service that uses DSR. An endpoint of another Service does not count.
 	for i, svc := range e.services {
 		_, canServe := e.rankNodeForServices(cand.Node, e.services[i:i+1])
 		if canServe && svc.DSR {

@@ -10,11 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// election records which node announces an address on the LAN. It keeps enough about the other nodes to be updated
-// incrementally when they change. It is immutable.
-//
-// All nodes without a local endpoint forward connections equally well. The winner is therefore either the best node by
-// hash, or one of the nodes with endpoints.
+// All nodes without a local endpoint forward connections equally well, so only the best of them can win. The election
+// therefore needs to track only a short list of such nodes, besides the nodes with endpoints.
 type election struct {
 	*eligibility
 	hashSuffix     string // appended to the node name before hashing
@@ -30,7 +27,7 @@ type election struct {
 type score struct {
 	node string
 	// noCarrier is true if the node's interface for the address is down. Such nodes come last. If one wins anyway, its
-	// agent reports the interface.
+	// agent reports that the interface is down.
 	noCarrier    bool
 	serviceRanks serviceRanks
 	rank         rank
@@ -55,6 +52,7 @@ func (s score) beats(other score) bool { return other.node == "" || s.compare(ot
 // announce the address.
 func (e *election) scoreNode(cand candidate) (score, Reason) {
 	s := score{node: cand.Name, l2Permission: permissionForNode(cand.Node, e.advertisements)}
+	// A demoted node is not ruled out, but wins only if no fit node is as well suited.
 	demoted := cand.isRecoveringOrLeaving() || (cand.onlyExcluded && e.lastResort)
 	switch {
 	case !s.granted:
@@ -68,6 +66,7 @@ func (e *election) scoreNode(cand candidate) (score, Reason) {
 	}
 	s.noCarrier = cand.lanInterfaces.DownInterface(e.addr, s.interfaces) != ""
 
+	// Hash "node#address", as MetalLB does. The buffer avoids an allocation.
 	var buf [128]byte
 	hashInput := append(buf[:0], cand.Name...)
 	hashInput = append(hashInput, e.hashSuffix...)
@@ -95,6 +94,7 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 		return 0, reason, false
 	}
 
+	// If the winner has no pod and only passes connections on, nodes need DSR support instead of an endpoint.
 	if e.winnerIsEdge && !cand.supportsDSR {
 		return 0, NoDSRSupport, false
 	}
@@ -105,19 +105,21 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 		}
 	}
 
+	// The node is eligible, so find the part of its score in which it loses to the winner.
 	switch {
 	case s.noCarrier && node.Name != e.winner.node:
 		return s.rank, NoCarrier, true
 	case s.rank == e.winner.rank && s.serviceRanks == e.winner.serviceRanks:
-		return s.rank, NotElected, true
+		return s.rank, NotElected, true // only the preference or the hash differs
 	case s.rank >= rankSharesOnly && e.winner.rank < rankSharesOnly:
-		return s.rank, NoLocalEndpoint, true
+		return s.rank, NoLocalEndpoint, true // the node serves only the ports that every node serves
 	case s.rank >= rankTerminating && s.rank < rankSharesOnly && s.rank != e.winner.rank:
 		return s.rank, OnlyTerminating, true
 	case s.serviceRanks != e.winner.serviceRanks && (s.rank <= e.winner.rank || !e.servesOldestService(node)):
+		// The address is shared, and the winner has better endpoints of an older Service.
 		return s.rank, OtherServiceHasPrecedence, true
 	}
-	return s.rank, cand.unfitReason, true
+	return s.rank, cand.unfitReason, true // the node is recovering, leaving, or only a last resort
 }
 
 // newElection elects the announcer of an address. It reuses the shortlist of the previous announcement if that is still
@@ -158,6 +160,7 @@ func (r *planRound) updateElection(e *election) *election {
 		list = r.updateShortlist(e, list)
 	}
 
+	// A changed node with an endpoint matters if it is the winner, or could now beat the winner.
 	winnerMayChange := slices.ContainsFunc(r.changedNodes, func(cand candidate) bool {
 		if !e.hasLocalEndpoint(cand) {
 			return false
@@ -166,7 +169,7 @@ func (r *planRound) updateElection(e *election) *election {
 		return cand.Name == e.winner.node || (reason == 0 && s.beats(e.winner))
 	})
 
-	// If an edge node has won or could win, a change of any node may matter.
+	// If a node without a pod has won or could win, a change of any node may matter.
 	needsEdgeNode := e.winnerIsEdge || (e.winner.node == "" && e.allowsEdgeAnnouncer())
 	if list == e.shortlist && !winnerMayChange && !needsEdgeNode {
 		return e
@@ -190,6 +193,7 @@ func (r *planRound) electWinner(e *election) {
 
 // bestNodeWithEndpoints returns the score of the best node that can serve the address, or the zero score if none can.
 func (r *planRound) bestNodeWithEndpoints(e *election) score {
+	// Only the best node of the shortlist and the nodes with endpoints can win.
 	var contenders []score
 	if e.shortlist != nil && len(e.shortlist.scores) > 0 {
 		contenders = append(contenders, e.shortlist.scores[0])

@@ -12,10 +12,10 @@ import (
 type eligibility struct {
 	addr            netip.Addr
 	services        []*model.Service
-	servedByAnyNode bool     // a Service has traffic policy Cluster, or has Shares
+	servedByAnyNode bool     // a Service has traffic policy Cluster, or a port that leads to other Services (Shares)
 	endpointNodes   []string // the nodes with endpoints of the Services with traffic policy Local, sorted
-	// lastResort is true if only endpointNodes can serve the address, and all its Services allow falling back to nodes
-	// that are excluded by label.
+	// lastResort is true if nodes with the exclude-from-external-load-balancers label may announce the address when no
+	// other node can. All Services must allow that, and servedByAnyNode must be false.
 	lastResort       bool
 	decidingServices []*model.Service // nil unless the address is shared; see selectDecidingServices
 }
@@ -28,6 +28,7 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 			continue
 		}
 
+		// With traffic policy Local, a node needs an endpoint of its own, except for ports that lead to other Services.
 		e.servedByAnyNode = e.servedByAnyNode || len(svc.Shares) > 0
 		for backend := range svc.AllBackends() {
 			if backend.Ready || backend.Serving {
@@ -64,8 +65,7 @@ func (e *eligibility) hasLocalEndpoint(cand candidate) bool {
 }
 
 // rankNode ranks a node by its backends for external connections, on any port of the address. It returns false if the
-// node cannot serve any port. Every node serves a port with Shares, if only to refuse connections, so the other ports
-// determine the rank.
+// node cannot serve any port.
 func (e *eligibility) rankNode(node *model.Node) (rank, bool) {
 	return e.rankNodeForServices(node, e.services)
 }
@@ -76,6 +76,8 @@ func (e *eligibility) rankNodeForServices(node *model.Node, services []*model.Se
 
 	var hasShares, hasTerminating bool
 	for svc, frontend := range frontendsAt(e.addr, services) {
+		// Every node serves a port that leads to other Services (Shares), if only to refuse connections. So the other ports
+		// determine the rank.
 		if svc.HasShares(frontend.PortName) {
 			hasShares = true
 			continue
@@ -91,7 +93,7 @@ func (e *eligibility) rankNodeForServices(node *model.Node, services []*model.Se
 		if !selection.Fallback {
 			return rankReady, true
 		}
-		hasTerminating = true
+		hasTerminating = true // Fallback means that no backend is ready
 	}
 
 	if hasTerminating {
@@ -117,8 +119,8 @@ func frontendsAt(addr netip.Addr, services []*model.Service) func(yield func(*mo
 }
 
 // frontendStatus reports whether any of the Services has a frontend at addr, and whether any such frontend has a usable
-// endpoint. A port with Shares always counts as having one: even if its shares are invalid, the address must be
-// announced so that clients are refused.
+// endpoint. A port that leads to other Services (Shares) always counts as having one. Even if its shares are invalid,
+// the address must be announced so that clients are refused.
 func frontendStatus(addr netip.Addr, services []*model.Service) (hasFrontend, hasEndpoint bool) {
 	for svc, frontend := range frontendsAt(addr, services) {
 		hasFrontend = true

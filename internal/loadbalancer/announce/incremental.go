@@ -23,6 +23,8 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	// During a migration, any node change can affect any address; see otherLoadBalancerCanAnnounce.
 	migrating := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOverNodes) > 0
 	toPlan := servicesByAddr{}
+	// Either start over with all addresses, or collect only those of the changed Services and update the elections of the
+	// rest for the changed nodes.
 	if round.replanAll || changes.LoadBalancing || (migrating && len(round.changedNodes) > 0) {
 		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
@@ -34,7 +36,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	}
 
 	for addr, names := range toPlan {
-		if len(names) == 0 {
+		if len(names) == 0 { // no Service uses the address any more
 			next.announcements = next.announcements.Delete(addr)
 			continue
 		}
@@ -55,6 +57,8 @@ type planRound struct {
 // newPlanRound starts a round, and determines which nodes have changed since the previous Plan.
 func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Changes) *planRound {
 	r := &planRound{cluster: previous.withChanges(snapshot, changes)}
+	// Some changes alter the rules for all nodes. For example, the exclude-from-external-load-balancers label is ignored
+	// as soon as every node has it.
 	r.replanAll = previous.Snapshot == nil ||
 		previous.AgentsKnown() != snapshot.AgentsKnown() ||
 		(previous.includedNodes == 0) != (r.includedNodes == 0) ||
@@ -63,6 +67,7 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 		return r
 	}
 
+	// Collect the nodes whose agent, Node object or heartbeat state may have changed.
 	names := slices.Clone(changes.Agents)
 	for _, change := range changes.NodeChanges {
 		names = append(names, change.Name)
@@ -78,6 +83,7 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 		if node := snapshot.NodeByName(name); node != nil {
 			r.changedNodes = append(r.changedNodes, r.evaluateNode(node))
 		} else {
+			// Treat a deleted node as not Ready, so that it drops out of every election.
 			deleted := candidate{Node: &model.Node{Name: name}, unfitReason: NodeNotReady}
 			r.changedNodes = append(r.changedNodes, deleted)
 		}
@@ -96,8 +102,8 @@ func (r *planRound) allCandidates() []candidate {
 }
 
 // applyNodeChanges updates the announcements for this round's changed nodes. It skips the addresses in toPlan, which
-// are replanned anyway. If peersChanged is true, every LAN announcement is replaced by a copy, so that Diff reports it
-// to the appliers.
+// are replanned anyway. If peersChanged is true, it replaces every LAN announcement by a copy, so that Plan.Diff
+// reports all of them as changed.
 func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, *Announcement], toPlan servicesByAddr,
 	peersChanged bool) model.OrderedMap[netip.Addr, *Announcement] {
 	if len(r.changedNodes) == 0 {
@@ -109,13 +115,15 @@ func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, 
 			continue
 		}
 
+		// updateElection returns the same pointer if the election is not affected.
 		e := a.election
 		if e != nil {
 			e = r.updateElection(e)
 		}
 		lanChanged := e != a.election || (e != nil && peersChanged)
 
-		// With lastResort, one node's routes depend on the labels of the other nodes that have endpoints.
+		// Nodes that are excluded by label may advertise the address only if no other node has a ready endpoint. So a change
+		// of a node with an endpoint can change the routes of other nodes.
 		routesChanged := a.eligibility.lastResort && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
 		if !lanChanged && !routesChanged {
 			continue
@@ -126,7 +134,7 @@ func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, 
 			next.setElection(e)
 		}
 		if routesChanged {
-			next.eligibility = new(*a.eligibility) // DiffRoutes compares this pointer
+			next.eligibility = new(*a.eligibility) // a new pointer makes DiffRoutes report the address
 		}
 		announcements = announcements.Set(addr, &next)
 	}
@@ -139,8 +147,8 @@ type servicesByAddr map[netip.Addr]serviceSet
 
 type serviceSet map[model.ServiceName]bool
 
-// addAddresses adds all load balancer addresses of one version of a Service. It records the Service only under the
-// addresses that its current version has. Either argument may be nil.
+// addAddresses marks all load balancer addresses of version, an old or the current version of a Service, for
+// replanning. It lists the Service only under the addresses that current still has. Either argument may be nil.
 func (m servicesByAddr) addAddresses(version, current *model.Service) {
 	for _, addr := range loadBalancerAddrs(version) {
 		if m[addr] == nil {

@@ -75,7 +75,8 @@ func (a *Announcement) BGPAdvertisers() (advertisers []BGPAdvertiser, skipped []
 
 	for node := range a.cluster.Nodes() {
 		routes, reason := a.routesForNode(node)
-		// routesForNode does not check this, because an agent that is not ready yet must still advertise its routes.
+		// routesForNode does not check for a ready agent, because an agent that is not ready yet must still advertise its
+		// routes.
 		if reason == 0 && a.cluster.LacksAgent(node.Name) {
 			reason = NoAgent
 		}
@@ -97,6 +98,7 @@ func (a *Announcement) BGPAdvertisers() (advertisers []BGPAdvertiser, skipped []
 
 // routesForNode returns the routes that a node advertises for the address, or the reason why it advertises none.
 func (a *Announcement) routesForNode(node *model.Node) ([]Route, Reason) {
+	// A node that is excluded by label may still advertise the address if no other node has a ready endpoint.
 	unfitReason := a.cluster.bgpUnfitReason(node)
 	isLastResort := unfitReason == ExcludedByLabel && a.eligibility.needsExcludedNodes(a.cluster)
 	if unfitReason != 0 && !isLastResort {
@@ -104,9 +106,11 @@ func (a *Announcement) routesForNode(node *model.Node) ([]Route, Reason) {
 	}
 
 	nodeRank, canServe := a.eligibility.rankNode(node)
-	// With traffic policy Cluster, all nodes use the same terminating endpoints, so draining this node would not help.
+	// The routes drain if the node is leaving, or has only terminating endpoints. The endpoints do not matter with traffic
+	// policy Cluster: all nodes then use the same ones, so draining this node would not help.
 	draining := node.Terminating || (nodeRank == rankTerminating && !a.eligibility.servedByAnyNode)
 
+	// Create a route for each advertisement that selects the node, to each of the node's peers that it applies to.
 	lb := a.cluster.LoadBalancing
 	pool := lb.PoolByAddr(a.Addr)
 	ipv6 := a.Addr.Is6()
@@ -179,9 +183,12 @@ func NodeBGPPeers(s *model.Snapshot, node string) []model.BGPPeer {
 // DiffRoutes calls changed for every address whose routes on the given node may have changed since the older Plan. The
 // announcement is nil if no Service uses the address any more. Changes that only affect other nodes are not reported.
 func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *Announcement)) {
+	// A change of the node itself can affect the routes of every address.
 	reportAll := older.cluster.Snapshot == nil || p.cluster.Snapshot == nil ||
 		!SameNodeRoutes(older.cluster.NodeByName(node), p.cluster.NodeByName(node))
 
+	// Removed addresses are always reported here. Replanned ones have a new eligibility; they are reported here only if
+	// the loop below does not run.
 	p.announcements.Diff(older.announcements, func(addr netip.Addr, old, new *Announcement) {
 		if new == nil {
 			changed(addr, nil)

@@ -30,8 +30,9 @@ func localServicesByAge(services []*model.Service) []*model.Service {
 }
 
 // selectDecidingServices returns the Services whose pods determine which node announces a shared address. The first is
-// the oldest Service with an endpoint, so that a new Service cannot take traffic away from it. The others must be in
-// the same namespace; otherwise another namespace could move the address back and forth until connections are lost.
+// the oldest Service with an endpoint, so that a new Service cannot take traffic away from it. The rest are the
+// Services with endpoints in that Service's namespace. Other namespaces have no say, because they could move the
+// address back and forth until connections are lost.
 func selectDecidingServices(addr netip.Addr, services []*model.Service) []*model.Service {
 	local := slices.DeleteFunc(localServicesByAge(services), func(svc *model.Service) bool {
 		_, hasEndpoint := frontendStatus(addr, []*model.Service{svc})
@@ -45,8 +46,9 @@ func selectDecidingServices(addr netip.Addr, services []*model.Service) []*model
 	return slices.DeleteFunc(local, func(svc *model.Service) bool { return svc.Name.Namespace != namespace })
 }
 
-// serviceRanks holds a node's rank for each deciding Service, one byte per Service, so that it can be compared as a
-// string. Lower is better. It is empty for a fit node that has ready endpoints of all these Services.
+// serviceRanks holds a node's rank for each Service that has a say in the election (see selectDecidingServices). It has
+// one byte per Service, so that it can be compared as a string; lower is better. It is empty for a fit node that has
+// ready endpoints of all these Services.
 type serviceRanks string
 
 // rankPerService ranks a node for each deciding Service. base is the rank of the node itself, and is added to the rank
@@ -58,6 +60,7 @@ func (e *eligibility) rankPerService(node *model.Node, base rank) serviceRanks {
 		ranks = append(ranks, byte(base+endpointRank))
 	}
 
+	// Trim trailing best ranks, so that the best possible result equals the empty value in a score from scoreNode.
 	const readyByte = string(rune(rankReady))
 	return serviceRanks(strings.TrimRight(string(ranks), readyByte))
 }
@@ -81,6 +84,7 @@ func (a *Announcement) UnreachableFinding(svc *model.Service) model.Finding {
 
 	advertisers, _ := a.BGPAdvertisers()
 	for _, frontend := range frontendsAt(a.Addr, []*model.Service{svc}) {
+		// Check the node that announces the address on the LAN, and then each node that advertises it by BGP.
 		if finding := a.UnreachableOnLANFinding(svc, frontend); finding.Text != "" {
 			return finding
 		}
@@ -115,8 +119,8 @@ func (a *Announcement) UnreachableOnLANFinding(svc *model.Service, frontend mode
 	return finding.Fixf("%s", a.suggestFix(svc, frontend))
 }
 
-// mayLackPods reports whether svc has traffic policy Local, and yet a node without any of its pods may announce the
-// address. This can happen if the address is shared, or announced by an edge node.
+// mayLackPods reports whether a node without any pod of svc may announce the address, although svc has traffic policy
+// Local. This can happen if the address is shared, or if the announcer only passes connections on with DSR.
 func (a *Announcement) mayLackPods(svc *model.Service) bool {
 	announcedByEdge := a.election != nil && a.election.winnerIsEdge
 	return a.eligibility != nil && svc.ExternalTrafficPolicy == model.Local && (len(a.Services) > 1 || announcedByEdge)

@@ -2,8 +2,8 @@ package announce
 
 import "slices"
 
-// maxShortlistLength limits the size of a shortlist. Only when all its nodes have dropped out must the address be
-// hashed with every node again.
+// maxShortlistLength is how many of the best nodes are remembered for each address. All nodes of the cluster are scored
+// again only after all of these have dropped out.
 const maxShortlistLength = 6
 
 // shortlist holds the best-scoring nodes for an address, ignoring endpoints. It is immutable once an election refers to
@@ -46,9 +46,10 @@ func (r *planRound) updateShortlist(e *election, old *shortlist) *shortlist {
 		s, reason := e.scoreNode(cand)
 		qualifies := reason == 0 && s.beats(list.cutoff)
 		if !qualifies && !slices.ContainsFunc(list.scores, isThisNode) {
-			continue
+			continue // the node neither enters nor leaves the list
 		}
 
+		// Remove the node's old score from a copy of the list, and add the new score if the node is still eligible.
 		others := slices.DeleteFunc(slices.Clone(list.scores), isThisNode)
 		list = &shortlist{scores: others, cutoff: list.cutoff}
 		if reason == 0 {
@@ -56,6 +57,7 @@ func (r *planRound) updateShortlist(e *election, old *shortlist) *shortlist {
 		}
 	}
 
+	// If all listed nodes have dropped out, but others were cut off earlier, all nodes must be scored again.
 	exhausted := len(list.scores) == 0 && list.cutoff.node != ""
 	if exhausted {
 		return r.newShortlist(e)

@@ -21,6 +21,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 	overBGP := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return !a.UsesBGP() })
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 
+	// Print the header of the LAN table also if there are no announcements at all.
 	if len(onLAN) > 0 || len(overBGP) == 0 {
 		fmt.Fprintln(table, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
 	}
@@ -58,7 +59,7 @@ func (a *Announcement) writeRow(w io.Writer, announcers, skipped string) {
 
 // formatAdvertisers lists the nodes, grouped by their BGP peers, as in "node1,node2 to left; node3 to right".
 func formatAdvertisers(advertisers []BGPAdvertiser) string {
-	var groups []string
+	var groups []string // the distinct peer lists, in order of appearance
 	nodesByPeers := map[string][]string{}
 	for _, advertiser := range advertisers {
 		peers := strings.Join(advertiser.Peers, ",")

@@ -42,6 +42,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 		maps.Copy(next.Checks, p.Checks)
 	}
 
+	// Without a previous snapshot, Diff reports every Service as new.
 	for _, c := range model.Diff(before, s).Services {
 		if check, ok := planService(c.New, s.Node); ok {
 			next.Checks[c.Name] = check
@@ -65,13 +66,15 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 		return Check{}, false
 	}
 
+	// Collect the distinct addresses of the ready endpoints on this node, over all ports and IP families.
 	addrs := map[netip.Addr]bool{}
 	for _, port := range svc.Ports {
 		if svc.HasShares(port.Name) && len(svc.Shares) < len(svc.Ports) {
-			continue // every node serves this port, so only the other ports count
+			continue // every node serves a port that leads to other Services, so only the other ports count
 		}
 
 		for _, ip := range svc.ClusterIPs {
+			// The ClusterIP only selects the IP family; the frontend stands for traffic from the load balancer.
 			frontend := model.Frontend{
 				Addr:     netip.AddrPortFrom(ip, port.Port),
 				Protocol: port.Protocol,
@@ -80,6 +83,7 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 			}
 			selection := model.Select(svc, frontend, node, model.Outside)
 			for _, b := range selection.Backends {
+				// Fallback means that the backends are terminating, and these do not count.
 				if !selection.Fallback {
 					addrs[b.Addr.Addr()] = true
 				}

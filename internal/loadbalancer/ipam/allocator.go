@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// allocator tracks which addresses are in use. It must be rebuilt when the pools change, or the nodes that overlap
-// them.
+// allocator tracks which addresses are in use. It must be rebuilt when the pools change, and when a node changes whose
+// addresses overlap a pool.
 type allocator struct {
 	config      *model.LoadBalancing
 	unavailable map[netip.Addr]string // addresses that no Service can get, each with a description of its user
@@ -26,6 +26,8 @@ type allocator struct {
 	searches          map[searchKey]*searchState
 }
 
+// newAllocator returns an allocator without any Services. It marks the addresses of nodes, pods and other machines as
+// unavailable.
 func newAllocator(s *model.Snapshot) *allocator {
 	a := &allocator{
 		config:            s.LoadBalancing,
@@ -101,8 +103,8 @@ func (a *allocator) addReservation(addr netip.Addr, svc *model.Service) {
 	slices.SortFunc(a.reservations[addr], func(x, y *model.Service) int { return x.Name.Compare(y.Name) })
 }
 
-// checkReservations returns a problem if another Service has reserved addr, and the zero Finding otherwise. Anybody can
-// reserve any address, so reservations are ignored once the address is assigned.
+// checkReservations returns a problem if another Service lists addr in its externalIPs or in a foreign status, and the
+// zero Finding otherwise. Anybody can list any address, so this is ignored once the address is assigned.
 func (a *allocator) checkReservations(req *request, addr netip.Addr) model.Finding {
 	if len(a.holders[addr]) > 0 {
 		return model.Finding{}
@@ -192,6 +194,7 @@ func (a *allocator) assignRequested(req *request, family *familyRequest) {
 	case len(a.config.Pools) == 0:
 		family.problem = allocationProblemf("%s", a.describeConfigError())
 	case pool == nil || pool.Replaced:
+		// A replaced pool only serves the Services that already have its addresses.
 		advice := "add it to a pool that this Service may use"
 		if ranges := a.describeRanges(req.svc, family.ipv6, ""); ranges != "" {
 			advice = "ask for an address in " + ranges + ", or add it to a pool"
@@ -259,6 +262,7 @@ func (a *allocator) findSharedAddr(req *request, ipv6 bool) (lowest netip.Addr, 
 		if addr.Is6() != ipv6 || !a.canShare(req, addr, pool) {
 			continue
 		}
+		// Some addresses could be shared, but only by a Service that requests them explicitly.
 		if a.holderInOtherNamespace(req.svc, addr) != nil || a.requiresExplicitRequest(addr, pool) {
 			continue
 		}
@@ -322,7 +326,8 @@ func (a *allocator) requiresExplicitRequest(addr netip.Addr, pool *model.Pool) b
 	return pool.AutoAssign || !isOnlyAddr
 }
 
-// findPodCIDR returns the pod CIDR that contains an address of a pool, if there is one.
+// findPodCIDR returns the pod CIDR that contains addr, if there is one. addr must be in a pool, because other pod CIDRs
+// are not tracked.
 func (a *allocator) findPodCIDR(addr netip.Addr) (netip.Prefix, bool) {
 	for cidr := range a.podCIDRs {
 		if cidr.Contains(addr) {

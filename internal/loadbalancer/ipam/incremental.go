@@ -19,9 +19,11 @@ type IncrementalAllocator struct {
 	pending      ServiceSet // Services whose decision may change even if the Service does not
 }
 
-// Next returns a Plan for s. It contains the decisions that may have changed, that have a Problem or that must be
-// written, and the decisions for all Services in include. If Services can no longer share an address, the ones in
-// edited lose it, regardless of their age.
+// Next returns a Plan for s, or nil if no address may be assigned or released. The Plan lists only the decisions that
+// may have changed, that have a Problem or that must be written, and those for the Services in include.
+//
+// edited lists Services that were just edited. If Services can no longer share an address, the edited ones lose it,
+// regardless of their age.
 func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments, edited, include ServiceSet) *Plan {
 	config := s.LoadBalancing
 	last := ia.lastSnapshot
@@ -30,6 +32,7 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 		return nil
 	}
 
+	// Decide which Services to revisit. Those that were just edited or written are revisited in the next call too.
 	dirty := ia.syncAllocator(last, s)
 	ia.pending = ServiceSet{}
 	maps.Copy(ia.pending, edited)
@@ -43,6 +46,7 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 		Revision: s.Revision,
 		Warnings: slices.Concat(config.Notes, checkNodeNetworks(config), checkInterfaceNetworks(s)),
 	}
+	// Take these Services out of the allocator, and allocate their addresses again.
 	services := ia.releaseServices(s, recent, dirty)
 	if len(config.Pools) == 0 && config.Problem == "" {
 		plan.Decisions = decideWithoutPools(config, services, recent)
@@ -50,6 +54,7 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 		plan.Decisions = ia.decideServices(services, recent, edited)
 	}
 
+	// Revisit a Service until its status is written and its problem is solved.
 	for _, d := range plan.Decisions {
 		if d.Changed() || d.Problem.Text != "" {
 			ia.pending[d.Service] = true
@@ -90,8 +95,7 @@ func (ia *IncrementalAllocator) syncAllocator(last, s *model.Snapshot) ServiceSe
 	return dirty
 }
 
-// releaseServices removes the dirty Services from the allocator, and returns those that still exist. It also releases
-// every Service that holds one of their addresses, because the age of all holders decides which of them keep it.
+// releaseServices removes the dirty Services from the allocator, and returns those that still exist.
 func (ia *IncrementalAllocator) releaseServices(
 	s *model.Snapshot, recent RecentAssignments, dirty ServiceSet,
 ) []*model.Service {
@@ -111,6 +115,7 @@ func (ia *IncrementalAllocator) releaseServices(
 		withoutEndpoints.Slices = nil
 		services = append(services, &withoutEndpoints)
 
+		// Also release the Services that share an address with this one, because their ages decide which of them keep it.
 		for _, addr := range recent.statusAddrs(svc) {
 			for _, holder := range ia.allocator.holders[addr] {
 				if !dirty[holder.svc.Name] {
@@ -131,6 +136,7 @@ func (ia *IncrementalAllocator) decideServices(
 	var decisions []Decision
 	var requests []*request
 	for _, svc := range services {
+		// An empty request is enough for an unmanaged Service. It only lets releaseService undo the reservations.
 		req := &request{svc: svc}
 		switch {
 		case !a.config.Serves(svc):

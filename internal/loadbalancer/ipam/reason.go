@@ -63,6 +63,7 @@ func (a *allocator) explainExhaustion(svc *model.Service, ipv6 bool) model.Findi
 		return allocationProblemf("no pool has %s addresses", familyName(ipv6)).Fixf("add a range to a pool")
 	}
 
+	// Find out whether any pool assigns addresses automatically, and whether all such pools refuse this Service.
 	var autoAssignPools int
 	var refusals []string
 	for _, pool := range a.config.Pools {

@@ -54,6 +54,7 @@ func (r *request) toDecision() Decision {
 			d.Addrs = append(d.Addrs, family.assigned)
 			d.Pool = cmp.Or(d.Pool, family.pool)
 		}
+		// A Service may get its old address back in a later pass, and has then released nothing.
 		if family.releaseReason != "" && family.assigned != family.current {
 			releaseReasons = append(releaseReasons, family.releaseReason)
 		}
@@ -83,6 +84,7 @@ func (r *request) joinFamilyProblems() model.Finding {
 			continue
 		}
 
+		// Keep the advice of the last problem as the fix, and put the earlier problems in front of its text.
 		previous := joined.String()
 		joined = family.problem
 		if previous != "" {

@@ -62,6 +62,7 @@ func (a *allocator) searchRange(key searchKey) (netip.Addr, bool) {
 		a.searches[key] = state
 	}
 
+	// A returned address is not consumed here. The next search skips it if it has been assigned by then.
 	for len(state.released) > 0 {
 		if addr := state.released[0]; a.isFree(addr, key.pool) {
 			return addr, true
@@ -116,6 +117,7 @@ func (a *allocator) releaseService(name model.ServiceName) {
 	}
 	delete(a.requests, name)
 
+	// An address becomes free when the last Service that shares it is released.
 	for _, family := range req.families {
 		addr := family.assigned
 		wasLastHolder := removeFromList(a.holders, addr, req)
@@ -126,6 +128,7 @@ func (a *allocator) releaseService(name model.ServiceName) {
 		}
 	}
 
+	// Try all addresses that the Service could have reserved. Removing a reservation that it does not have is harmless.
 	reserved := slices.Clone(req.svc.LoadBalancerAddrs)
 	for _, frontend := range req.svc.Frontends {
 		reserved = append(reserved, frontend.Addr.Addr())

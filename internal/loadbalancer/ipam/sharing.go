@@ -28,6 +28,7 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 		}
 	}
 
+	// Services that can be announced from the same nodes may share. Otherwise both need direct server return.
 	if backendKey(svc) == backendKey(other) {
 		return model.Finding{}
 	}
@@ -37,6 +38,7 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 				"return (%s=true, without session affinity)", model.DSRAnnotation)
 	}
 
+	// The announcing node may have no pod of the newer Service, so all its ports must be passed on to other nodes.
 	newer := svc
 	if svc.CompareAge(other) < 0 {
 		newer = other

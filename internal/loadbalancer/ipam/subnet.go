@@ -11,9 +11,8 @@ import (
 // ExplainOutsideSubnet explains why machines on the LAN cannot reach a load balancer address directly, and what to do
 // about it. The results are empty if they can.
 //
-// An address outside the nodes' network may be routed to a node on purpose. stranded is true if instead the address was
-// inside the network until the machine moved to another one. formerNetworks lists the networks that the machine has
-// left.
+// formerNetworks lists the networks that this machine has left. stranded is true if the address was reachable until the
+// machine moved to another network. Otherwise the address may be routed to a node on purpose.
 func ExplainOutsideSubnet(
 	config *model.LoadBalancing, formerNetworks []netip.Prefix, addr netip.Addr,
 ) (reason, advice string, stranded bool) {
@@ -39,9 +38,9 @@ func ExplainOutsideSubnet(
 	return reason + ", so it needs a route to a node", fmt.Sprintf("add one, or change pool %q", pool.Name), false
 }
 
-// checkInterfaceNetworks returns a warning for each range that is not inside the networks of one node's interfaces, as
-// listed in LoadBalancing.AllocatorNetworks. It skips BGP pools, and pools that only other nodes announce, because
-// those nodes may have other interfaces.
+// checkInterfaceNetworks returns a warning for each pool range that is outside the networks of the node that allocates
+// addresses. It skips BGP pools, and pools that only other nodes announce, because those nodes may have other
+// interfaces.
 func checkInterfaceNetworks(s *model.Snapshot) []model.ConfigNote {
 	links := s.LoadBalancing.AllocatorNetworks
 	if links == nil {

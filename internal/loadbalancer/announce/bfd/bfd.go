@@ -77,7 +77,8 @@ func (s *Session) run() {
 
 	machine := newStateMachine(s.cfg.Profile, rand.Uint32()|1) // the discriminator must not be 0
 
-	// Let the peer send first. It may still have a session from a handover, which our first packet would take down.
+	// Let the peer send first. It may still have a session with the previous process, which our first packet would take
+	// down.
 	transmitTimer := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.Receive))
 	defer transmitTimer.Stop()
 
@@ -115,12 +116,14 @@ func (s *Session) run() {
 			}
 			failure = machine.handlePacket(p)
 			detectTimer.Reset(machine.detectionTime())
+			// The Poll bit asks for an immediate reply.
 			if p.Poll {
 				s.sendPacket(machine.nextPacket(finalPacket))
 			}
 		}
 
 		s.up.Store(machine.state == packet.StateUp)
+		// Do not wait for the timer if the state has changed, or if packets are now due more often.
 		if machine.state != oldState || machine.transmitInterval() < oldInterval {
 			sendPeriodic()
 		}

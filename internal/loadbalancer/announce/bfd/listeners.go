@@ -138,9 +138,9 @@ func (ls *Listeners) removeSession(bind bindAddr, s *Session) {
 	}
 }
 
-// openSendSocket opens the socket from which a session sends. RFC 5881 requires a constant source port, so the port is
-// derived from the peer's address, and the next process gets the same one. If it is in use, the following ports are
-// tried.
+// openSendSocket opens the socket from which a session sends. RFC 5881 requires a constant source port. The port is
+// therefore derived from the peer's address, so that it stays the same when the agent restarts. If that port is in use,
+// the following ports are tried.
 func (ls *Listeners) openSendSocket(cfg Config) (conn *net.UDPConn, err error) {
 	const maxAttempts = 100
 	const numSourcePorts = 1<<16 - firstSourcePort
@@ -231,6 +231,7 @@ func (ls *Listeners) receiveLoop(l *listener) {
 		ls.mu.Lock()
 		session := l.sessions[from.Addr().WithZone("").Unmap()]
 		ls.mu.Unlock()
+		// Ignore unknown senders, and packets that have crossed more routers than the peer's would.
 		if session == nil || parseTTL(oob[:oobLen]) < session.cfg.minimumTTL() {
 			continue
 		}

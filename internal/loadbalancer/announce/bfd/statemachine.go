@@ -42,7 +42,8 @@ func newStateMachine(profile model.BFDProfile, discriminator uint32) *stateMachi
 		profile:       profile,
 		discriminator: discriminator,
 		state:         packet.StateDown,
-		remote:        packet.BFDHeader{RequiredMinRxInterval: 1},
+		// 1 µs is the initial value (RFC 5880, 6.8.1); 0 would forbid sending.
+		remote: packet.BFDHeader{RequiredMinRxInterval: 1},
 	}
 }
 
@@ -90,8 +91,8 @@ func (m *stateMachine) nextPacket(final bool) packet.BFDHeader {
 	}
 }
 
-// resumeSession takes over a session that the peer still has with the previous process, if p belongs to one. This is
-// only possible before the first packet has been sent.
+// resumeSession adopts the BFD session of the previous process, if p shows that the peer still considers that session
+// up. This is only possible before this process has sent its first packet.
 func (m *stateMachine) resumeSession(p packet.BFDHeader) {
 	if !m.hasSent && p.State == packet.StateUp && p.YourDiscriminator != 0 {
 		m.discriminator = p.YourDiscriminator
@@ -126,11 +127,14 @@ func (m *stateMachine) acceptsPacket(p packet.BFDHeader) bool {
 
 // handlePacket updates the state for a packet from the peer. It returns an error if the session was up and has failed.
 func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
+	// The Final bit confirms that the peer has seen this side's new interval.
 	m.remote = p
 	m.polling = m.polling && !p.Final
 
+	// These are the state transitions of RFC 5880, 6.8.6. p.State is the peer's state, and m.state is this side's.
 	switch {
 	case p.State == packet.StateAdminDown:
+		// The peer has disabled BFD, which is not a failure.
 		if m.state != packet.StateDown {
 			m.setDown(packet.DiagnosticNeighborSignaledSessionDown)
 		}
@@ -143,6 +147,7 @@ func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
 		p.State == packet.StateUp && m.state == packet.StateInit:
 		m.state = packet.StateUp
 		m.diagnostic = packet.DiagnosticNoDiagnostic
+		// The transmit interval may be shorter while the session is up, and the peer must confirm that change.
 		m.polling = true
 	}
 	return nil

@@ -63,7 +63,8 @@ type connection struct {
 	sentEndOfRIB bool
 }
 
-// handshake exchanges OPEN and KEEPALIVE messages with the peer, and returns the negotiated parameters.
+// handshake exchanges OPEN and KEEPALIVE messages with the peer, and returns the negotiated parameters. restarted is
+// the Restart State flag for graceful restart.
 func handshake(conn *messageConn, settings *model.BGPSession, path peerPath, restarted bool) (*sessionParams, error) {
 	ourOpen, err := newOpenMessage(settings, path, restarted)
 	if err != nil {
@@ -129,6 +130,8 @@ func (c *connection) serve(ctx context.Context, isBFDUp func() bool) error {
 
 	err := c.sendLoop(ctx, refreshRequested)
 
+	// A stopReason means that the session was stopped on purpose; any other error is a failure. That determines what the
+	// peer is told.
 	reason, stopped := errors.AsType[stopReason](err)
 	switch {
 	case !stopped:
@@ -146,6 +149,7 @@ func (c *connection) serve(ctx context.Context, isBFDUp func() bool) error {
 
 // sendLoop sends all routes, and then route changes and keepalives, until a write fails or ctx is canceled.
 func (c *connection) sendLoop(ctx context.Context, refreshRequested wake.Signal) error {
+	// A hold time of 0 disables keepalives for the whole connection. keepaliveDue then stays nil and never fires.
 	var keepaliveTicker *time.Ticker
 	var keepaliveDue <-chan time.Time
 	if c.keepalive > 0 {
@@ -156,6 +160,7 @@ func (c *connection) sendLoop(ctx context.Context, refreshRequested wake.Signal)
 
 	err := c.sendRoutes(sendAll)
 	for err == nil {
+		// Apply any change of the BGPPeer's keepalive time.
 		oldKeepalive := c.keepalive
 		c.setKeepalive(c.wantedKeepalive())
 		if c.keepalive != oldKeepalive {
@@ -165,6 +170,7 @@ func (c *connection) sendLoop(ctx context.Context, refreshRequested wake.Signal)
 
 		select {
 		case c.peerPath = <-c.pathUpdates:
+			// The next hops have changed, which affects every route.
 			err = c.sendRoutes(sendAll)
 		case <-c.table.updated:
 			err = c.sendRoutes(sendChanges)
@@ -269,6 +275,7 @@ func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode send
 		}
 	}
 
+	// Group the routes that can share an UPDATE. The zero handle means that a route is withdrawn.
 	groups := map[routeGroup][]netip.Prefix{}
 	for prefix, attrs := range routes {
 		delete(c.unsent, prefix)

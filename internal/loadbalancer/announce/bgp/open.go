@@ -120,6 +120,7 @@ func negotiateParams(settings *model.BGPSession, path peerPath, peerOpen *packet
 
 // validateOpen checks that the peer's OPEN message is well-formed and has the expected AS number.
 func validateOpen(settings *model.BGPSession, path peerPath, peerOpen *packet.BGPOpen) error {
+	// Passing 0 skips gobgp's check of the AS number. It is checked below, with more helpful messages.
 	peerASN, err := packet.ValidateOpenMsg(peerOpen, 0, settings.LocalASN, path.routerID)
 	if err != nil {
 		return fmt.Errorf("the peer's OPEN message is not acceptable: %w", err)
@@ -133,6 +134,7 @@ func validateOpen(settings *model.BGPSession, path peerPath, peerOpen *packet.BG
 	case settings.PeerASN != 0 && peerASN != settings.PeerASN:
 		return badASNError("the BGPPeer expects %d", settings.PeerASN)
 	case settings.PeerASN == 0 && (peerASN == settings.LocalASN || peerASN == 0):
+		// PeerASN 0 means "dynamicASN: external", which accepts any AS number except the node's own.
 		return badASNError("dynamicASN is external, and the node has %d", settings.LocalASN)
 	}
 	return nil
@@ -171,6 +173,7 @@ func (p *sessionParams) nextHops(ipv6 bool) ([]netip.Addr, error) {
 		return nil, errFamilyNotEnabled
 	}
 
+	// IPv4 routes may use an IPv6 next hop only if both sides have agreed to that (RFC 8950).
 	allowsIPv6Hop := ipv6 || p.extendedNextHop
 	switch {
 	case allowsIPv6Hop && p.local.Is6() && p.local.IsLinkLocalUnicast():

@@ -21,13 +21,15 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 		return open, open.DecodeFromBytes(body) // too short; let gobgp produce the error
 	}
 
-	// Let gobgp decode the fixed fields, followed by an empty parameter list.
+	// Let gobgp decode the fixed fields, followed by an empty parameter list. The capacity limit makes append copy, so
+	// that body stays unchanged.
 	withoutParams := append(body[:fixedLen:fixedLen], 0)
 	if err := open.DecodeFromBytes(withoutParams); err != nil {
 		return nil, err
 	}
 
-	// The extended format uses two bytes for each length instead of one.
+	// The extended format starts with a nonzero length and extendedType, and then uses two bytes for each length instead
+	// of one.
 	input := cryptobyte.String(body[fixedLen:])
 	readPrefixed := (*cryptobyte.String).ReadUint8LengthPrefixed
 	if len(input) > 1 && input[0] != 0 && input[1] == extendedType {
@@ -66,6 +68,7 @@ var errTruncatedOpen = packet.NewMessageError(packet.BGP_ERROR_OPEN_MESSAGE_ERRO
 func parseCapabilities(input cryptobyte.String) ([]packet.ParameterCapabilityInterface, error) {
 	var caps []packet.ParameterCapabilityInterface
 	for !input.Empty() {
+		// Read past one capability, to find out where it ends.
 		start := input
 		var value cryptobyte.String
 		if !input.Skip(1) || !input.ReadUint8LengthPrefixed(&value) {

@@ -119,6 +119,7 @@ func (p peerPath) watchNextHops(ctx context.Context, cfg *Config, updates chan<-
 			continue
 		}
 
+		// Select the next hops from scratch, because selectNextHops would keep old ones.
 		next := p
 		next.nextHop4 = netip.Addr{}
 		next.nextHop6 = netip.Addr{}
@@ -161,6 +162,7 @@ func (p *peerPath) selectNextHops(addrs []netlink.Addr, nodeAddrs []netip.Addr) 
 	remote := net.IP(p.remote.AsSlice())
 	localIndex := slices.IndexFunc(addrs, func(a netlink.Addr) bool { return toNetipAddr(a) == p.local })
 	for _, a := range addrs {
+		// The peer is on-link if it is in the subnet of any interface, or at the other end of a point-to-point link.
 		if a.Contains(remote) || (a.Peer != nil && a.Peer.Contains(remote)) {
 			p.onLink = true
 		}
@@ -171,6 +173,7 @@ func (p *peerPath) selectNextHops(addrs []netlink.Addr, nodeAddrs []netip.Addr) 
 			continue
 		}
 
+		// Use the first address of each IP family, unless a later one is in nodeAddrs.
 		nextHop := &p.nextHop4
 		if addr.Is6() {
 			nextHop = &p.nextHop6
@@ -180,6 +183,7 @@ func (p *peerPath) selectNextHops(addrs []netlink.Addr, nodeAddrs []netip.Addr) 
 		}
 	}
 
+	// In its own IP family, the connection's local address overrides that choice.
 	switch {
 	case !p.local.Is6():
 		p.nextHop4 = p.local // even if it is a loopback address

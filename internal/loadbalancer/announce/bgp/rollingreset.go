@@ -35,30 +35,30 @@ func (s *Speaker) runRollingReset() {
 
 	// Keep polling while waiting for the lock, because a session that fails in the meantime can be replaced right away.
 	for {
-		waiting := s.replaceOutdatedSessions(withoutResetLock)
-		if len(waiting) == 0 {
+		_, anyWaiting := s.replaceOutdatedSessions(withoutResetLock)
+		if !anyWaiting {
 			break
 		}
 
 		select {
 		case release := <-acquired:
 			defer release()
-			replacements := s.replaceOutdatedSessions(withResetLock)
+			replacements, _ := s.replaceOutdatedSessions(withResetLock)
 			waitUntilEstablished(replacements)
 			return
 		case <-time.After(resetPollInterval):
 		}
 	}
 
-	// No session needs the lock any more.
+	// No session needs the lock any more. Cancel the request, and release the lock in case it was just granted.
 	cancel()
 	release := <-acquired
 	release()
 }
 
-// replaceOutdatedSessions replaces the outdated sessions that may be reset now. With the reset lock, it returns the new
-// sessions. Without it, it returns the sessions that still wait for the lock.
-func (s *Speaker) replaceOutdatedSessions(hasResetLock bool) []*session {
+// replaceOutdatedSessions replaces the sessions whose negotiated settings have changed, and returns the new sessions.
+// Without the reset lock, sessions that are up are left running; anyWaiting reports whether there are any.
+func (s *Speaker) replaceOutdatedSessions(hasResetLock bool) (replacements []*session, anyWaiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -72,19 +72,20 @@ func (s *Speaker) replaceOutdatedSessions(hasResetLock bool) []*session {
 	s.stopOutdatedSessions(hasResetLock)
 	s.startSessions()
 
-	var result []*session
 	for _, name := range outdated {
 		session := s.sessions[name]
 		if session == nil {
-			continue
+			continue // stopped without a replacement
 		}
-		if _, needsReset := session.currentPeer(); needsReset || hasResetLock {
-			result = append(result, session)
+		if _, needsReset := session.currentPeer(); needsReset && !hasResetLock {
+			anyWaiting = true
+		} else {
+			replacements = append(replacements, session)
 		}
 	}
 
-	s.awaitingResetLock = !hasResetLock && len(result) > 0
-	return result
+	s.awaitingResetLock = anyWaiting
+	return replacements, anyWaiting
 }
 
 // waitUntilEstablished waits until every session is up or stopped, but no longer than resetTimeout. It then waits for

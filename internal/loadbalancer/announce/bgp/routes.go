@@ -53,6 +53,8 @@ func (s *routeSet) filterAdvertised(addr netip.Addr, routes []announce.Route) []
 // setPlanned replaces the planned routes of an address. A removed route is drained if canDrain allows it, and is
 // otherwise withdrawn immediately. It reports whether any route has started draining.
 func (s *routeSet) setPlanned(addr netip.Addr, next []announce.Route, canDrain func(announce.Route) bool) bool {
+	// onChange counts references. So count all new routes here and uncount all old ones below; a route that is in both
+	// sets stays advertised.
 	for _, route := range next {
 		s.onChange(route, routeAdded)
 	}
@@ -67,6 +69,7 @@ func (s *routeSet) setPlanned(addr netip.Addr, next []announce.Route, canDrain f
 			continue
 		}
 
+		// The route is no longer planned, so advertise it as draining for a while.
 		route.Draining = true
 		s.onChange(route, routeAdded)
 		s.draining[addr] = append(s.draining[addr], drainingRoute{Route: route, withdrawAt: time.Now().Add(drainPeriod)})

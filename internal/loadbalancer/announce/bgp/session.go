@@ -48,9 +48,10 @@ type session struct {
 	// peerKeepsRoutes is true if the peer agreed to graceful restart on the last connection.
 	peerKeepsRoutes atomic.Bool
 
-	mu         sync.Mutex
-	peer       model.BGPPeer // the latest version of the BGPPeer
-	needsReset bool          // peer's negotiated settings have changed, and the reset waits for the reset lock
+	mu   sync.Mutex
+	peer model.BGPPeer // the latest version of the BGPPeer
+	// needsReset is true if the BGPPeer has changed in a way that needs a new session, which waits for the reset lock.
+	needsReset bool
 	status     status.BGPSession
 	bfd        bfdMonitor
 	failConn   func(error) // terminates the current connection
@@ -117,8 +118,8 @@ func (s *session) isDone() bool {
 	}
 }
 
-// run keeps the session connected until it is stopped. It first waits until the earlier sessions of this process and of
-// the previous process have ended.
+// run keeps the session connected until it is stopped. A router accepts only one session per address, so run first
+// waits until the earlier sessions of this process and of the previous process have ended.
 func (s *session) run(earlier []*session) {
 	defer close(s.done)
 
@@ -142,6 +143,7 @@ func (s *session) run(earlier []*session) {
 func (s *session) reconnectLoop() {
 	startedAt := time.Now()
 	delay := minRetryDelay
+	// Until its first connection is established, the session tells the peer that it has restarted (RFC 4724).
 	restarted := true
 	var lastNotification error // the last NOTIFICATION since the session was up
 
@@ -173,6 +175,7 @@ func (s *session) reconnectLoop() {
 			reason = lastNotification.Error() + "; since then: " + reason
 		}
 		s.setStatus(status.BGPSession{Reason: reason})
+		// Failures right after the start are expected, so they are recorded but not yet reported.
 		if wasEstablished || time.Since(startedAt) > startupGracePeriod {
 			s.reportStatus()
 		}
@@ -238,6 +241,7 @@ func (s *session) serveConnection(msgConn *messageConn, params *sessionParams) e
 	ctx, fail := context.WithCancelCause(s.ctx)
 	defer fail(nil)
 
+	// Let handleBFDFailure end this connection.
 	s.mu.Lock()
 	s.failConn = fail
 	s.mu.Unlock()
@@ -255,7 +259,8 @@ func (s *session) serveConnection(msgConn *messageConn, params *sessionParams) e
 		},
 	}
 
-	// The next hop for the other IP family is not the connection's own address, so it can change at any time.
+	// Routes of the IP family that the connection does not run over need another address as their next hop. That address
+	// can change at any time, so watch it.
 	carriesOtherFamily := s.settings.CarriesFamily(!params.local.Is6())
 	if carriesOtherFamily {
 		pathUpdates := make(chan peerPath)
@@ -290,8 +295,8 @@ func (s *session) markUp(params *sessionParams, numRoutes int, unsentErr error) 
 	s.reportStatus()
 }
 
-// watchBFD polls the status until ctx is canceled. This way it is reported if BFD stays down while BGP is up, or comes
-// up late.
+// watchBFD calls reportStatus periodically until ctx is canceled. Nothing else would report that BFD stays down while
+// BGP is up, or that it has come up late.
 func (s *session) watchBFD(ctx context.Context) {
 	for {
 		if err := wake.Sleep(ctx, bfdStartTimeout/4); err != nil {

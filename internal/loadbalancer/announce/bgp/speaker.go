@@ -45,7 +45,7 @@ const drainPeriod = time.Second
 type Config struct {
 	Node  string
 	Netns netns.NS
-	Addrs []netip.Addr // the node's addresses; preferred as next hops for the IP family that a session does not run over
+	Addrs []netip.Addr // the node's addresses; preferred as next hops for IPv6 routes on an IPv4 session, and vice versa
 	// PredecessorDone is closed once the previous process has closed its sessions. The Speaker waits for that, because a
 	// router accepts only one session per address. It is nil if there is no previous process.
 	PredecessorDone <-chan struct{}
@@ -119,8 +119,9 @@ func (s *Speaker) Withdraw(_ context.Context, next *model.Snapshot) error {
 	return nil
 }
 
-// Publish advertises new routes. An address whose Services are all held stays pending until one of them is programmed.
-// An unreachable peer is not an error; Sessions reports it instead.
+// Publish advertises new routes. held reports the Services whose rules could not be programmed; an address is not
+// advertised until at least one of its Services has rules. An unreachable peer is not an error; Sessions reports it
+// instead.
 func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,8 +130,8 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	numPending := len(s.pendingAddrs)
 	s.advertisePending(held)
 
-	// If every address is held, the previous process's rules may still work. End-of-RIB must then wait, because it would
-	// make the peers drop that process's routes.
+	// Setting synced lets the sessions send End-of-RIB, which makes the peers drop the previous process's routes. That
+	// must wait if no new address could be programmed, because the previous process's rules may still work.
 	allHeld := numPending > 0 && len(s.pendingAddrs) == numPending
 	if next.LoadBalancing != nil && !allHeld {
 		s.synced = true
@@ -141,8 +142,8 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	return nil
 }
 
-// advertisePending adds the routes of each pending address that has at least one Service which is not held. The caller
-// must hold s.mu.
+// advertisePending adds the routes of each pending address that has at least one programmed Service. held reports the
+// Services that are not programmed. The caller must hold s.mu.
 func (s *Speaker) advertisePending(held func(model.ServiceName) bool) {
 	if len(s.pendingAddrs) == 0 {
 		return
@@ -169,6 +170,7 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 	s.peers = announce.NodeBGPPeers(next, s.cfg.Node)
 	s.stopOutdatedSessions(withoutResetLock)
 
+	// Without peers, use an empty plan. It costs nothing to compute, and removes all routes.
 	plan := &announce.Plan{}
 	if len(s.peers) > 0 {
 		plan = s.plan.Next(next)
@@ -187,8 +189,8 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 	s.plan = plan
 }
 
-// updateRoutes keeps the planned routes of an address that are already advertised, and marks the address as pending if
-// it has new ones. announcement is nil if the address is gone. The caller must hold s.mu.
+// updateRoutes withdraws or drains the routes of an address that are no longer planned. It does not add new routes, but
+// marks the address as pending for Publish. announcement is nil if the address is gone. The caller must hold s.mu.
 func (s *Speaker) updateRoutes(addr netip.Addr, announcement *announce.Announcement) (startedDraining bool) {
 	var planned []announce.Route
 	if announcement != nil {
@@ -237,10 +239,12 @@ func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 
 		switch {
 		case s.hasGracefulReplacement(session) && (session.peerKeepsRoutes.Load() || removed):
+			// With graceful restart, the router keeps the routes until the replacement session is up.
 			s.stopSession(session, stopRestart)
 		case removed:
 			s.stopSession(session, stopDeconfigured)
 		case !hasResetLock && s.cfg.AcquireResetLock != nil && session.currentStatus().Up:
+			// Keep the old session running until runRollingReset gets the lock.
 			session.updatePeer(s.peers[i])
 			if !s.awaitingResetLock {
 				s.awaitingResetLock = true

@@ -98,11 +98,13 @@ func (t *peerTable) commitChanges(synced bool) {
 			continue
 		}
 
+		// The zero handle means that the prefix has no claims left, and is withdrawn.
 		if attrs == (attrsHandle{}) {
 			delete(t.routes, prefix)
 		} else {
 			t.routes[prefix] = attrs
 		}
+		// Changes are only tracked while there is a connection. A new connection sends the whole table.
 		if t.changed != nil {
 			t.changed[prefix] = attrs
 		}

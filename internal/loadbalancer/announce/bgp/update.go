@@ -70,6 +70,7 @@ func (a routeAttrs) effectiveLocalPref() uint32 {
 func (p *sessionParams) pathAttributes(attrs routeAttrs) []packet.PathAttributeInterface {
 	result := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP)}
 
+	// An eBGP peer gets the local AS number as the AS path, repeated for prepending. An iBGP peer gets LOCAL_PREF instead.
 	pathLen := 1 + attrs.prepend
 	as4Segment := packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{p.localASN}, pathLen))
 	var asPath []packet.AsPathParamInterface // stays empty for iBGP
@@ -79,6 +80,7 @@ func (p *sessionParams) pathAttributes(attrs routeAttrs) []packet.PathAttributeI
 	case p.fourOctetASNs:
 		asPath = append(asPath, as4Segment)
 	default:
+		// The peer only supports 2-octet AS numbers. A larger number is also sent in AS4_PATH (RFC 6793).
 		asns := slices.Repeat([]uint16{twoOctetASN(p.localASN)}, pathLen)
 		asPath = append(asPath, packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, asns))
 		if p.localASN > math.MaxUint16 {
@@ -96,6 +98,7 @@ func (p *sessionParams) pathAttributes(attrs routeAttrs) []packet.PathAttributeI
 	}
 
 	var largeCommunities []*packet.LargeCommunity
+	// A large community consists of three numbers.
 	for parts := range slices.Chunk(unpackUint32s(attrs.largeCommunities), 3) {
 		largeCommunities = append(largeCommunities, packet.NewLargeCommunity(parts[0], parts[1], parts[2]))
 	}
@@ -133,6 +136,7 @@ func (p *sessionParams) buildAdvertisements(prefixes []netip.Prefix, attrs route
 			return nil, err
 		}
 
+		// Attributes should be sent in ascending order of their type (RFC 4271, 5).
 		allAttrs := append(slices.Clone(commonAttrs), nextHopAttr)
 		slices.SortFunc(allAttrs, func(a, b packet.PathAttributeInterface) int {
 			return int(a.GetType()) - int(b.GetType())

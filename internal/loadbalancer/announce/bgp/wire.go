@@ -78,6 +78,7 @@ func (c *messageConn) decodeNext() (*packet.BGPMessage, error) {
 
 	length := int(msg.Header.Len)
 	if length > packet.BGP_MAX_MESSAGE_LENGTH {
+		// The NOTIFICATION must quote the bad length field, which follows the 16-byte marker.
 		lengthField := []byte{header[16], header[17]}
 		return nil, packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH,
 			lengthField, "it is too long")

@@ -77,7 +77,7 @@ type Applier struct {
 	heartbeatsSince   time.Time       // when this process became the only receiver of the heartbeats
 	linksListedAt     time.Time       // when the interfaces were last listed
 	linksChanged      bool            // the interfaces have changed since the last plan
-	obstacles         *pass.Obstacles // the Path's obstacles at the time of the last plan
+	obstacles         *pass.Obstacles // the result of cfg.Path.Obstacles at the time of the last plan
 	stopped           bool            // Run has returned
 	programErr        error           // the error of the last Program
 }
@@ -86,7 +86,7 @@ type Applier struct {
 type addressState struct {
 	ports       []announce.DSRPort
 	hops        []*hopTable      // one for each element of ports
-	wantedPorts []netip.AddrPort // the ports that would use DSR if the Path had no obstacle
+	wantedPorts []netip.AddrPort // the ports that would use DSR if no firewall or qdisc dropped their packets
 	obstacle    string           // why some or all ports fall back to plain traffic policy Local
 	lastWarning string           // the text of the last Event
 }
@@ -103,6 +103,7 @@ func New(cfg Config) (*Applier, error) {
 	if !cfg.SendsHeartbeats {
 		a.unsupportedErr = errors.New("it sends no heartbeats")
 	}
+	// Without the proxy, DSR cannot work, but a previous process's rules must still be removed.
 	if cfg.Commit == nil {
 		a.unsupportedErr = errors.New("its agent does not run the component proxy")
 		cfg.Commit = conn.Commit
@@ -128,6 +129,7 @@ func New(cfg Config) (*Applier, error) {
 		}
 	}
 
+	// If the previous process has left rules, they still work, so other nodes may keep passing packets to this one.
 	a.hasInheritedRules = anyTableExists && a.unsupportedErr == nil
 	if a.hasInheritedRules {
 		cfg.Path.AdvertiseDSRSupport()
@@ -183,7 +185,8 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	isFirstPlan := a.snapshot == nil
 	a.planChanges(next)
 	if isFirstPlan {
-		a.cfg.Path.RequestCheck() // only now can the Path tell whether its inherited rules are still needed
+		// Only now can the EgressPath tell whether the rules that it inherited are still needed.
+		a.cfg.Path.RequestCheck()
 	}
 
 	a.programErr = nil
@@ -220,12 +223,14 @@ func (a *Applier) Reap(context.Context, *model.Snapshot) error { return nil }
 // shouldKeepInheritedRules reports whether the previous process's rules must stay in place. They are better than a new
 // plan until this process has had time to receive the other nodes' heartbeats.
 func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
+	// The previous process shares the heartbeat port until it stops. A nil channel records that it has stopped.
 	select {
 	case <-a.cfg.PredecessorDone:
 		a.cfg.PredecessorDone = nil
 	default:
 	}
 
+	// The warm-up starts once this process receives the heartbeats alone, and a snapshot lists peers.
 	if a.cfg.PredecessorDone == nil && a.heartbeatsSince.IsZero() && len(next.Peers) > 0 {
 		a.heartbeatsSince = time.Now()
 	}
@@ -247,6 +252,7 @@ func (a *Applier) planChanges(next *model.Snapshot) {
 	}
 	a.snapshot = next
 
+	// Skip planning while no Service uses DSR, and no address is left to clean up.
 	if len(a.dsrServices) == 0 && len(a.addresses) == 0 {
 		a.plan = nil
 		return
@@ -293,6 +299,7 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 
 	state := a.selectPorts(family, announcement)
 	for _, port := range state.ports {
+		// A port whose members are the same as before keeps its hops, and needs no kernel change.
 		unchangedIndex := slices.IndexFunc(old.ports, func(oldPort announce.DSRPort) bool {
 			return oldPort.AddrPort == port.AddrPort && slices.Equal(oldPort.Members, port.Members)
 		})
@@ -327,8 +334,9 @@ func (a *Applier) selectPorts(family *familyState, announcement *announce.Announ
 			state.wantedPorts = append(state.wantedPorts, frontend.Addr)
 		}
 	}
-	a.cfg.Path.RequestCheck()
+	a.cfg.Path.RequestCheck() // makes the EgressPath probe the wanted ports, if it is idle
 
+	// Leave out the ports whose packets the node's firewall or qdisc would drop.
 	state.obstacle = a.obstacles.NodeWide
 	if state.obstacle != "" {
 		return state
@@ -344,7 +352,7 @@ func (a *Applier) selectPorts(family *familyState, announcement *announce.Announ
 	return state
 }
 
-// wantedPorts returns the ports that the Path must check for obstacles.
+// wantedPorts returns the ports for which the EgressPath must check that packets can leave the node.
 func (a *Applier) wantedPorts() []netip.AddrPort {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -397,11 +405,13 @@ func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	if a.stopped {
 		return false, nil
 	}
+	// Without a plan, Program only needs to run to replace inherited rules, or to retry after an error.
 	if a.plan == nil {
 		return a.hasInheritedRules || a.programErr != nil, nil
 	}
 
 	a.refreshLinks()
+	// A nil state.installed means that the kernel's state is unknown, so that Program must read and repair it.
 	for _, state := range a.families {
 		if len(state.installed) > 0 {
 			_, intact, _ := state.checkTable() // the next Program reports any error

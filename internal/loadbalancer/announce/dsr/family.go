@@ -50,6 +50,7 @@ func (f *familyState) linkObstacle(a *announce.Announcement) string {
 		return ""
 	}
 
+	// The address is outside the subnets of the Node's interface. That is an obstacle only if it is announced elsewhere.
 	inOtherSubnet := model.PrefixesContain(lan.Networks(f.links), a.Addr)
 	linkNotAllowed := a.Interfaces != nil && !slices.Contains(a.Interfaces, f.linkName)
 	if inOtherSubnet || linkNotAllowed {

@@ -25,8 +25,8 @@ const (
 	setNext      = "next"      // address . port . bucket -> the node after this one in the bucket's order
 )
 
-// A packet that has been passed on has a TTL of the binary form 101D HHHH, where D is the doubt bit and H counts down
-// the hops; see pass.TTLMark. Agents of all releases must agree on this format.
+// A packet that has been passed on has a TTL of the binary form 101N HHHH, where N is noResetBit and H counts down the
+// hops; see pass.TTLMark. Agents of all releases must agree on this format.
 const (
 	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
 	// of being answered with a reset.
@@ -34,9 +34,10 @@ const (
 	hopsMask   = 0b0000_1111
 	// initialHops is the value of H on the node that received the packet from the client.
 	initialHops = hopsMask
-	// hopsLeftBit is the bit of H that stays set as long as the packet may be passed to another node.
+	// hopsLeftBit is the highest bit of H. It stays set until the packet has visited the maximum number of nodes.
 	hopsLeftBit = announce.MaxNodesPerBucket
-	// returnHops is the value of H for the hop back to the first node. That hop decrements H, which clears this bit.
+	// returnHops is the value of H for the hop back to the first node. That hop decrements H to 3, by which the first node
+	// recognizes the packet.
 	returnHops = 0b0000_0100
 )
 
@@ -61,6 +62,7 @@ type packetKind struct {
 func (r ruleset) packetKinds() []packetKind {
 	const quoteOffset = 8 // where an ICMP error quotes the headers of the reply
 
+	// The offsets lead to the protocol field of the quoted IP header, and to the TCP ports that follow that header.
 	icmpProtocol := uint8(unix.IPPROTO_ICMP)
 	icmpType := byte(3) // destination unreachable, which includes "fragmentation needed"
 	protocolOffset := uint32(quoteOffset + 9)
@@ -81,6 +83,7 @@ func (r ruleset) packetKinds() []packetKind {
 		loadClientAddr: header.LoadSource,
 		opensWithSYN:   true,
 	}
+	// The quoted packet is a reply, so its source port is the Service's, and its destination is the client.
 	icmpErrors := packetKind{
 		chain: "errors",
 		match: append(nfnl.MatchProtocol(icmpProtocol),
@@ -114,6 +117,8 @@ func (r ruleset) loadFrontend(kind packetKind) []nfnl.Expr {
 // it to the node that was found. If the map has no node for the bucket, evaluation continues with the next rule.
 func (r ruleset) passToNode(kind packetKind, mapName string, edit ...nfnl.Expr) []nfnl.Expr {
 	header := r.family.Header()
+	// The lookup key is address . port . bucket. The client's address and port are loaded where the bucket belongs, and
+	// are then replaced by their hash.
 	bucketReg := nfnl.R(header.Words + 1)
 	lookUpNode := []nfnl.Expr{
 		kind.loadClientAddr(bucketReg),
@@ -121,6 +126,7 @@ func (r ruleset) passToNode(kind packetKind, mapName string, edit ...nfnl.Expr) 
 		nfnl.Hash(bucketReg, header.AddrLen+4, announce.NumBuckets),
 		nfnl.LookupMap(mapName, nfnl.R(0), nodeRegister),
 	}
+	// nftables sends a copy to the node, so the original is dropped.
 	sendCopy := []nfnl.Expr{nfnl.Duplicate(nodeRegister)}
 	return slices.Concat(r.loadFrontend(kind), lookUpNode, edit, sendCopy, countedVerdict(nfnl.Drop))
 }
@@ -140,10 +146,11 @@ func (r ruleset) buildRules() []nfnl.Rule {
 }
 
 // rulesForKind returns the prerouting rule that selects one kind of packet, and the rules of the chain that handles it.
+// A packet that conntrack does not know is passed from node to node until one knows it. Its TTL counts these hops, and
+// has a bit that forbids a reset if no node knows it.
 func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 	var rules []nfnl.Rule
-	chain := "prerouting"
-	add := func(comment string, exprs ...[]nfnl.Expr) {
+	add := func(chain, comment string, exprs ...[]nfnl.Expr) {
 		rules = append(rules, nfnl.Rule{
 			Family:  r.family,
 			Table:   tableName,
@@ -153,6 +160,7 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 		})
 	}
 
+	// Select the packets to a DSR port that arrive from the LAN, and belong to no connection on this node.
 	reg := nfnl.R(0)
 	inCtState := func(bits uint32) []nfnl.Expr { return nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), bits, nfnl.NotEqual) }
 	inSet := func(set string) []nfnl.Expr { return append(r.loadFrontend(kind), nfnl.Lookup(set, reg)) }
@@ -161,32 +169,44 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 		nfnl.Cmp(nfnl.Equal, reg, nfnl.InterfaceName(r.linkName)),
 		nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: kind.chain}),
 	}
-	add("unknown to conntrack", inCtState(nfnl.CtStateNew|nfnl.CtStateInvalid), kind.match, inSet(setPorts),
-		gotoIfFromLink)
+	add("prerouting", "unknown to conntrack", inCtState(nfnl.CtStateNew|nfnl.CtStateInvalid), kind.match,
+		inSet(setPorts), gotoIfFromLink)
 
-	chain = kind.chain
+	chain := kind.chain
 	ttl := pass.TTL{Header: r.family.Header()}
 	mark := pass.DSRMark()
 	fromClient := ttl.MatchWithoutMark(mark)
 	startHops := ttl.Set(mark.Bits | initialHops)
+
+	// A SYN is passed on at most once, to the first node of its bucket.
 	if kind.opensWithSYN {
 		isSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
-		add("new, to the first node", isSYN, fromClient, r.passToNode(kind, setFirst, startHops...))
-		add("new, for this node", isSYN, countedVerdict(nfnl.Accept))
+		add(chain, "new, to the first node", isSYN, fromClient, r.passToNode(kind, setFirst, startHops...))
+		add(chain, "new, for this node", isSYN, countedVerdict(nfnl.Accept))
 	}
 
+	// Accept a packet that the last rule has sent back from another node. Start counting hops for a client's packet.
 	hasReturned := ttl.Compare(mark.Mask|hopsLeftBit|returnHops, nfnl.Equal, mark.Bits)
-	forbidReset := ttl.SetBits(noResetBit, noResetBit)
-	add("returned to be reset", hasReturned, countedVerdict(nfnl.Accept))
-	add("from the client", fromClient, startHops)
-	add("maybe only outside the window", inCtState(nfnl.CtStateInvalid), forbidReset)
-	add("nodes may disagree", inSet(setUnsettled), forbidReset)
-	add("to the first node", ttl.Compare(hopsMask, nfnl.Equal, initialHops), r.passToNode(kind, setFirst))
-	add("to the next node", ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0), r.passToNode(kind, setNext))
-	add("not found, in doubt", ttl.Compare(noResetBit, nfnl.NotEqual, 0), countedVerdict(nfnl.Drop))
+	add(chain, "returned to be reset", hasReturned, countedVerdict(nfnl.Accept))
+	add(chain, "from the client", fromClient, startHops)
 
-	// Return the packet to the first node, which enforces the source ranges and has an endpoint to send the reset.
-	add("not found", r.passToNode(kind, setFirst, ttl.Set(mark.Bits|returnHops)...))
+	// Forbid a reset if the connection may exist after all: an invalid packet may merely be outside the TCP window, and
+	// nodes may skip each other while their bucket orders differ.
+	forbidReset := ttl.SetBits(noResetBit, noResetBit)
+	add(chain, "maybe only outside the window", inCtState(nfnl.CtStateInvalid), forbidReset)
+	add(chain, "nodes may disagree", inSet(setUnsettled), forbidReset)
+
+	// Try the nodes of the bucket in order.
+	notPassedYet := ttl.Compare(hopsMask, nfnl.Equal, initialHops)
+	hasHopsLeft := ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0)
+	add(chain, "to the first node", notPassedYet, r.passToNode(kind, setFirst))
+	add(chain, "to the next node", hasHopsLeft, r.passToNode(kind, setNext))
+
+	// No node knows the packet. Unless a reset is forbidden, return it to the first node, which enforces the source
+	// ranges and has an endpoint to send the reset.
+	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
+	add(chain, "not found, in doubt", resetForbidden, countedVerdict(nfnl.Drop))
+	add(chain, "not found", r.passToNode(kind, setFirst, ttl.Set(mark.Bits|returnHops)...))
 	return rules
 }
 
@@ -218,10 +238,11 @@ func (r ruleset) createTable(b *nfnl.Batch) {
 		Table:   tableName,
 		Name:    setPorts,
 		KeyType: nfnl.Concat(header.AddrType, nfnl.TypePort),
-		KeyLen:  header.AddrLen + 4,
+		KeyLen:  header.AddrLen + 4, // the port is padded to four bytes
 	}
 	b.AddSet(set)
 
+	// The set of unsettled ports has the same keys, but its elements expire.
 	set.Name = setUnsettled
 	set.Flags = nfnl.Timeout
 	set.DefaultTimeoutMS = uint64(announce.ConvergencePeriod.Milliseconds())
@@ -233,7 +254,7 @@ func (r ruleset) createTable(b *nfnl.Batch) {
 			Table:    tableName,
 			Name:     name,
 			Flags:    nfnl.Map,
-			KeyLen:   header.AddrLen + 8,
+			KeyLen:   header.AddrLen + 8, // the padded port and the bucket take four bytes each
 			KeyType:  nfnl.Concat(header.AddrType, nfnl.TypePort, nfnl.TypeMark),
 			DataType: header.AddrType,
 			DataLen:  header.AddrLen,

@@ -13,7 +13,7 @@ import (
 )
 
 // findObstacle explains why the node serves an address with plain traffic policy Local instead of DSR. It returns "" if
-// DSR is possible. The obstacles of the Path are checked separately.
+// DSR is possible. It does not check the node's firewall and qdiscs; pass.EgressPath does that.
 func (a *Applier) findObstacle(family *familyState, announcement *announce.Announcement) string {
 	switch {
 	case announcement.UsesBGP() && !announcement.UsesLayer2():
@@ -47,8 +47,8 @@ func (a *Applier) warnIfDegraded(announcement *announce.Announcement, state addr
 }
 
 // shouldRecordEvents reports whether this node is responsible for the Events about an address. That is normally the
-// announcing node. If the address is not announced on the LAN for a reason other than missing endpoints, the leader
-// candidates are responsible.
+// announcing node. If the address is not meant to be announced on the LAN, every node that may become the leader is
+// responsible. Missing endpoints are not reported.
 func (a *Applier) shouldRecordEvents(announcement *announce.Announcement) bool {
 	if announcement.Node == a.cfg.Node.Name {
 		return true
@@ -111,7 +111,7 @@ func (a *Applier) Diff() (lines []string, err error) {
 	defer a.mu.Unlock()
 
 	if a.hasInheritedRules {
-		return nil, nil
+		return nil, nil // the rules are still the previous process's, so there is no plan to compare
 	}
 
 	for family, state := range a.families {
@@ -122,7 +122,7 @@ func (a *Applier) Diff() (lines []string, err error) {
 
 		reportDrift := func(port netip.AddrPort, problem string) {
 			lines = append(lines, fmt.Sprintf("direct server return for %s: %s", port, problem))
-			state.installed = nil
+			state.installed = nil // makes the next Program reread the kernel
 		}
 		for port, want := range a.plannedHops(family) {
 			if actual[port] == nil {
@@ -132,6 +132,7 @@ func (a *Applier) Diff() (lines []string, err error) {
 			}
 			delete(actual, port)
 		}
+		// The planned ports have been deleted from actual, so those that remain are unwanted.
 		for port := range actual {
 			reportDrift(port, "the kernel has it, but no Service asks for it")
 		}

@@ -18,8 +18,8 @@ import (
 // hopSets names the two nftables maps that lead from a bucket to a node.
 var hopSets = [...]string{setFirst, setNext}
 
-// hopTable holds one port's entries in the hopSets, indexed by map and bucket. The zero address means that a bucket has
-// no entry. A hopTable is immutable.
+// hopTable tells a node where to pass the packets of one port. For each bucket, it holds the address of the first node
+// (index 0) and of the next node (index 1). The zero address means that there is none. A hopTable is immutable.
 type hopTable [len(hopSets)][announce.NumBuckets]netip.Addr
 
 // newHopTable computes the part of the bucket orders that one node needs: the first node of each bucket, and the node
@@ -28,6 +28,7 @@ func newHopTable(members []announce.DSRMember, node string) *hopTable {
 	var hops hopTable
 	first, next := &hops[0], &hops[1]
 	for bucket, order := range announce.BucketOrders(members) {
+		// position is this node's place in the order, or -1 if it has none. The first node needs no entry for itself.
 		position := slices.IndexFunc(order, func(i int) bool { return members[i].Node == node })
 		if position != 0 && len(order) > 0 {
 			first[bucket] = members[order[0]].Addr
@@ -80,12 +81,13 @@ func (t *table) readPorts() (ports hopsByPort, exists bool, err error) {
 
 	err = t.forEachElement(setPorts, func(port netip.AddrPort, _ nfnl.Element) { ports[port] = new(hopTable) })
 
+	// A key in the hop maps is the address, the port padded to four bytes, and the bucket.
 	bucketOffset := t.family.Header().AddrLen + 4
 	for i, set := range hopSets {
 		readErr := t.forEachElement(set, func(port netip.AddrPort, element nfnl.Element) {
 			bucket := binary.NativeEndian.Uint32(element.Key[bucketOffset:])
 			if ports[port] == nil || bucket >= announce.NumBuckets {
-				clear(ports)
+				clear(ports) // the table is inconsistent; without ports, the caller recreates it
 				return
 			}
 			ports[port][i][bucket], _ = netip.AddrFromSlice(element.Data)
@@ -118,6 +120,7 @@ func (t *table) syncPorts(want hopsByPort) error {
 	}
 	t.installed = installed
 
+	// Write all wanted ports, and remove the installed ports that are not wanted.
 	changes := maps.Clone(want)
 	for port := range installed {
 		changes[port] = want[port] // nil if the port is no longer wanted
@@ -129,16 +132,16 @@ func (t *table) syncPorts(want hopsByPort) error {
 	return t.applyChanges(changes)
 }
 
-// applyChanges writes the changed ports to the kernel and marks them as unsettled. Callers must include every port
-// whose members have changed, even if this node's hops are the same: the mark keeps a lagging node from resetting
-// connections.
+// applyChanges writes the changed ports to the kernel and marks them as unsettled. For a few seconds, unknown packets
+// to these ports are then dropped instead of reset, because other nodes may still use the old bucket orders. Callers
+// must therefore include every port whose members have changed, even if this node's hops are the same.
 func (t *table) applyChanges(changes hopsByPort) (err error) {
 	if len(changes) == 0 {
 		return nil
 	}
 	defer func() {
 		if err != nil {
-			t.installed = nil
+			t.installed = nil // the kernel's state is now unknown, and must be read again
 		}
 	}()
 
@@ -208,6 +211,7 @@ func (t *table) writePort(b *nfnl.Batch, port netip.AddrPort, want *hopTable) {
 				continue
 			}
 
+			// An entry that changes is removed and added again in the same batch.
 			key := append(portKey(port), nfnl.NativeU32(uint32(bucket))...)
 			element := nfnl.Element{Key: key, Data: newNode.AsSlice()}
 			if oldNode.IsValid() {

@@ -25,8 +25,9 @@ func (h *Heartbeat) setCapability(bit uint64, enabled bool) {
 	}
 }
 
-// fillCapabilities sets each peer's capability fields from its last message, and updates this agent's seenAllPeersBit.
-// A stopped agent keeps its capabilities, because its rules stay in the kernel. The caller must hold h.mu.
+// fillCapabilities sets each peer's capability fields from its last message. A stopped agent keeps its capabilities,
+// because its rules stay in the kernel. It also updates whether this agent advertises that it has seen all peers. The
+// caller must hold h.mu.
 func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 	h.setCapability(seenAllPeersBit, h.hasSeenAllPeers(peers, members))
 

@@ -12,7 +12,7 @@ import (
 // alive. It never reads a clock; callers pass in the time.
 type detector struct {
 	self            string
-	witness         string                // empty if there is no witness
+	witness         string                // the agent that breaks the tie between two equal halves; empty if there is none
 	peers           map[string]peerRecord // keyed by name
 	ownState        model.PeerState
 	recoveringSince time.Time // when this agent last became PeerNew
@@ -74,7 +74,7 @@ func (d *detector) startRecovery(now time.Time) {
 	d.healthyAt = now.Add(recoveryDelay)
 }
 
-// recoveredTogether reports whether a peer became new at the same time as this agent, because the machine under both or
+// recoveredTogether reports whether a peer came back at the same time as this agent, for example after their host or
 // the network between them had stalled. The two must then also become healthy at the same time. Otherwise the first one
 // would briefly take over all addresses, which breaks connections.
 func (d *detector) recoveredTogether(peer peerRecord) bool {
@@ -103,6 +103,7 @@ func (d *detector) hasStalled(now time.Time) bool {
 // evaluateMembership decides which agents are alive, and forgets peers that are no longer members. It must be called
 // every heartbeatInterval.
 func (d *detector) evaluateMembership(now time.Time, members []Member) Membership {
+	// knownDown has an entry for every member and for the witness, so it also serves as the set of peers to keep.
 	knownDown := map[string]bool{d.witness: false}
 	for _, member := range members {
 		knownDown[member.Name] = member.KnownDown
@@ -119,9 +120,13 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 	d.evaluatedAt = now
 
 	states, counts := d.classifyPeers(now, knownDown)
+	d.endRecoveryWithPeers(now)
 	d.updateOwnState(now, counts)
 	d.promoteRecoveredPeers(now, states)
-	if counts.alive-counts.late < counts.missing+counts.late {
+
+	// If most agents are late or missing at once, the fault is probably on this agent's side.
+	onTime := counts.alive - counts.late
+	if onTime < counts.missing+counts.late {
 		d.majorityLateAt = now
 	}
 
@@ -129,6 +134,7 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 		WitnessReachable:   d.witness == "" || now.Sub(d.peers[d.witness].heardAt) <= witnessTimeout,
 		SuspectsLocalFault: counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
 	}
+	// The result includes this agent, but not the witness, which announces nothing.
 	states[d.self] = d.ownState
 	delete(states, d.witness)
 	for _, name := range slices.Sorted(maps.Keys(states)) {
@@ -142,44 +148,55 @@ type peerCounts struct {
 	alive            int  // agents that were heard within peerTimeout, including this one
 	late             int  // alive peers whose last heartbeat is older than half of peerTimeout
 	missing          int  // peers that have timed out, and that neither the API nor their node reports as down
-	witnessOnOurSide bool // the witness is alive, or there is none
+	witnessOnOurSide bool // the tie-breaking agent is alive, or there is none
 }
 
-// classifyPeers returns the state of every peer, and counts the peers by state. It also ends this agent's recovery
-// early if a peer that recovered together with it has already become healthy.
+// classifyPeers returns the state of every peer, and the counts from which a partition is detected. knownDown tells
+// which nodes the API reports as down.
 func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[string]model.PeerState, peerCounts) {
 	states := map[string]model.PeerState{}
-	counts := peerCounts{alive: 1, witnessOnOurSide: d.witness == ""}
+	counts := peerCounts{alive: 1, witnessOnOurSide: d.witness == ""} // this agent counts as alive
 
 	for name, peer := range d.peers {
 		age := now.Sub(peer.heardAt)
 		switch {
 		case age <= peerTimeout:
+			// Heartbeats arrive, so the peer has the state that it reports.
 			states[name] = peer.state
 			counts.alive++
 			if age > peerTimeout/2 {
 				counts.late++
 			}
 			if name == d.witness {
-				counts.witnessOnOurSide = true
-			}
-			if peer.state == model.PeerHealthy && d.recoveredTogether(peer) && now.Before(d.healthyAt) {
-				d.healthyAt = now
+				counts.witnessOnOurSide = true // the witness decides which of two equal halves continues
 			}
 		case now.Sub(peer.portClosedAt) <= portClosedTTL:
+			// The node answers with ICMP "port unreachable", so it is up and only its agent is gone.
 			states[name] = model.PeerStopped
 		case knownDown[name]:
+			// The API confirms the failure, so the silence does not suggest a partition.
 			states[name] = model.PeerDead
 		case age > nodeVerdictTimeout:
 			// The API would have noticed a dead node by now, so only the agent is gone.
 			states[name] = model.PeerStopped
 			counts.missing++
 		default:
+			// The node has either died or been cut off from this one.
 			states[name] = model.PeerDead
 			counts.missing++
 		}
 	}
 	return states, counts
+}
+
+// endRecoveryWithPeers makes this agent healthy early if a live peer that came back at the same time already is.
+func (d *detector) endRecoveryWithPeers(now time.Time) {
+	for _, peer := range d.peers {
+		isHealthy := now.Sub(peer.heardAt) <= peerTimeout && peer.state == model.PeerHealthy
+		if isHealthy && d.recoveredTogether(peer) && now.Before(d.healthyAt) {
+			d.healthyAt = now
+		}
+	}
 }
 
 // updateOwnState decides whether this agent is partitioned, still recovering, or healthy.

@@ -76,7 +76,8 @@ const (
 	heartbeatInterval = 100 * time.Millisecond
 	// peerTimeout is how long a peer may send no heartbeats before it counts as failed.
 	peerTimeout = 600 * time.Millisecond
-	// recoveryDelay is how long an agent that comes back counts as new, and an interface that comes back as down.
+	// recoveryDelay is how long an agent still counts as new after it comes back, and how long an interface still counts
+	// as down.
 	recoveryDelay = 3 * time.Second
 	// portClosedTTL is how long an ICMP "port unreachable" from a peer's node stays valid. The kernel sends one per
 	// second.
@@ -275,6 +276,7 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 		h.cfg.OnChange(membership)
 	}
 
+	// The witness gets heartbeats too. Clip keeps append from writing into the slice that Members returned.
 	if h.cfg.Witness.Name != "" {
 		members = append(slices.Clip(members), h.cfg.Witness)
 	}
@@ -283,6 +285,7 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 			continue
 		}
 
+		// The member's last message supplies the session to echo, and tells whether it understands link reports.
 		h.mu.Lock()
 		guard := *h.replayGuardFor(member.Name)
 		h.mu.Unlock()
@@ -306,8 +309,8 @@ func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membe
 	return membership
 }
 
-// sendHeartbeat sends one message to an agent. echo is that agent's session. Errors are ignored, because an unreachable
-// agent is expected to miss heartbeats.
+// sendHeartbeat sends one message to an agent. echo is that agent's session, and includeLinks adds the state of this
+// node's interfaces. Errors are ignored, because an unreachable agent is expected to miss heartbeats.
 func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, echo uint64, includeLinks bool) {
 	h.mu.Lock()
 	h.lastNumberSent++
@@ -371,6 +374,7 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 		return "signature"
 	}
 
+	// To rule out replays, the message must echo this agent's session and be newer than the sender's last one.
 	h.mu.Lock()
 	paused := h.paused
 	echoesSession := msg.echo == h.session

@@ -48,6 +48,7 @@ func readClosedPortErrors(conn *net.UDPConn) (addrs []netip.Addr) {
 				continue
 			}
 
+			// For an entry in the error queue, the address is the destination of the packet that was refused.
 			switch dst := dst.(type) {
 			case *unix.SockaddrInet4:
 				addrs = append(addrs, netip.AddrFrom4(dst.Addr))

@@ -28,6 +28,7 @@ func encodeLinks(links model.LANInterfaces) string {
 		return ""
 	}
 
+	// An interface is relevant if it shares a subnet with one that is down. If it works, it can still announce there.
 	var downNetworks []netip.Prefix
 	for _, link := range links {
 		if link.Down {
@@ -73,7 +74,7 @@ type linkDebouncer struct {
 	reportStale  bool // links has changed since report was built
 }
 
-// recentlyDownLink is an interface that was down recently, and is still reported as down.
+// recentlyDownLink is an interface that is still reported as down, although it may have come back.
 type recentlyDownLink struct {
 	state     model.LANInterface // the interface's state while it was down
 	expiresAt time.Time
@@ -97,6 +98,7 @@ func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
 // currentReport returns the link report to send. It is rebuilt only if the interfaces have changed or a delay has
 // ended.
 func (d *linkDebouncer) currentReport(now time.Time) linkReport {
+	// Forget the interfaces whose recoveryDelay has ended.
 	numHeld := len(d.recentlyDown)
 	maps.DeleteFunc(d.recentlyDown, func(_ string, held recentlyDownLink) bool { return !now.Before(held.expiresAt) })
 	anyExpired := len(d.recentlyDown) < numHeld
@@ -104,6 +106,7 @@ func (d *linkDebouncer) currentReport(now time.Time) linkReport {
 		return d.report
 	}
 
+	// Report the remaining ones in the state that they had while they were down.
 	links := slices.Clone(d.links)
 	for i, link := range links {
 		if held, ok := d.recentlyDown[link.Name]; ok {
@@ -123,9 +126,8 @@ func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.localLinks.setLinks(links, h.now())
 }
 
-// fillInterfaces sets the Interfaces of every live peer, and updates h.sentLinks. This agent reports its own interfaces
-// only if it has live peers and all of them support link reports, because an older agent would not take over its share
-// of the addresses. The caller must hold h.mu.
+// fillInterfaces sets the Interfaces of every live peer from its last report. It also updates h.sentLinks, this agent's
+// own report. The caller must hold h.mu.
 func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 	var selfIndex, numAlive, numSupporting int
 	for i, peer := range peers {
@@ -141,6 +143,8 @@ func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 		}
 	}
 
+	// Report this node's interfaces only if all live peers understand such reports. An older agent would not take over its
+	// share of the addresses.
 	h.sentLinks = linkReport{}
 	if numAlive > 0 && numSupporting == numAlive {
 		h.sentLinks = h.localLinks.currentReport(h.now())

@@ -41,6 +41,7 @@ func RunInLockstep(ctx context.Context, heartbeats ...*Heartbeat) error {
 	ticker := time.NewTicker(heartbeatInterval)
 	defer ticker.Stop()
 
+	// The extra byte reveals oversized packets.
 	buf := make([]byte, maxMessageLen+1)
 	for {
 		// Empty the receive buffers first, so that stray packets do not crowd out this round's messages.

@@ -54,6 +54,7 @@ func (m message) marshalSigned(s *signer) []byte {
 	b = binary.BigEndian.AppendUint64(b, m.number)
 	b = append(b, m.name...)
 
+	// A link report follows the name after a zero byte, and needs the newer version.
 	if m.links != "" {
 		b[versionOffset] = versionWithLinks
 		b = append(b, 0)
@@ -77,12 +78,14 @@ func parseMessage(b []byte) (msg message, ok bool) {
 		name:    string(b[headerLen : len(b)-sha256.Size]),
 	}
 
+	// An unknown version leaves ok false. In the newer version, a zero byte and a link report follow the name.
 	switch b[versionOffset] {
 	case version:
 		ok = true
 	case versionWithLinks:
 		msg.name, msg.links, ok = strings.Cut(msg.name, "\x00")
 	}
+	// An agent never reports itself as dead or stopped, the states after PeerPartitioned.
 	return msg, ok && len(msg.name) <= maxNameLen && msg.state <= model.PeerPartitioned
 }
 

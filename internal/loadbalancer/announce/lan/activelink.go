@@ -83,6 +83,7 @@ func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link
 			continue
 		}
 
+		// Keep the running link if its index, MAC address and source address are unchanged. Otherwise start a new one.
 		i := slices.IndexFunc(unmatched, func(old *activeLink) bool {
 			return old.Index == link.Index && old.MAC == link.MAC && old.sourceAddr(s.cfg.Addr) == source
 		})
@@ -96,6 +97,7 @@ func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link
 		unmatched = slices.Delete(unmatched, i, i+1)
 	}
 
+	// The links that were not kept are gone, down or replaced.
 	for _, old := range unmatched {
 		old.stop()
 	}
@@ -126,6 +128,7 @@ func (s *Speaker) serveLink(ctx context.Context, active *activeLink, link Link) 
 		return err
 	}
 
+	// fail ends this attempt. It is called when receiving fails, and by announceDue when sending fails.
 	ctx, fail := context.WithCancelCause(ctx)
 	s.setTransport(active, &linkTransport{Transport: transport, fail: fail}, nil)
 
@@ -167,6 +170,7 @@ func (s *Speaker) answerRequests(link *activeLink, transport Transport) error {
 			return err
 		}
 
+		// Every packet implies that its sender uses msg.From, which may be one of this node's addresses.
 		s.handleClaim(link, msg.From, msg.MAC, time.Now())
 
 		// Never answer an announcement, or two machines with the same address would answer each other forever.

@@ -44,6 +44,7 @@ func (s *Speaker) handleClaim(link *activeLink, addr netip.Addr, mac MAC, now ti
 		return
 	}
 
+	// A different machine, or one that has long been silent, starts a new claim. The limit on defending carries over.
 	c := &state.claimant
 	if c.mac != mac || now.Sub(c.lastClaimAt) > claimTTL {
 		*c = claimant{mac: mac, firstClaimAt: now, defendedAt: c.defendedAt}
@@ -60,6 +61,7 @@ func (s *Speaker) handleClaim(link *activeLink, addr netip.Addr, mac MAC, now ti
 		s.scheduleChanged.Notify()
 	}
 
+	// Report a conflict once, and only if the claims persist and come from outside the cluster.
 	if c.reported || c.isNew(now) {
 		return
 	}

@@ -69,8 +69,7 @@ func (s *Speaker) filterLinks(keep func(*activeLink) bool) []*activeLink {
 }
 
 // shouldAnswerOn reports whether a request is answered on the interface where it arrived. Like MetalLB, the Speaker
-// answers on all interfaces that the L2Advertisements allow. The exception is a sender in the subnet of an announcing
-// interface: two interfaces may share a switch, and such a sender should get a single answer, from that interface.
+// normally answers on all interfaces that the L2Advertisements allow.
 func (s *Speaker) shouldAnswerOn(link *activeLink, request Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,10 +78,13 @@ func (s *Speaker) shouldAnswerOn(link *activeLink, request Message) bool {
 	if slices.Contains(announcing, link) {
 		return true
 	}
+	// Other interfaces answer only if the L2Advertisements name none, and never to probes or link-local senders.
 	if s.allowedInterfaces(request.Addr) != nil || !request.From.IsGlobalUnicast() {
 		return false
 	}
 
+	// Two interfaces may share a switch. A sender in the subnet of an announcing interface should get a single answer,
+	// from that interface.
 	hasSenderInSubnet := func(other *activeLink) bool { return model.PrefixesContain(other.Addrs, request.From) }
 	return !slices.ContainsFunc(announcing, hasSenderInSubnet)
 }
@@ -96,6 +98,8 @@ func (s *Speaker) selectLinksAndWarn(addr netip.Addr, state *addrState) []*activ
 		return links
 	}
 
+	// Unless the L2Advertisements name interfaces, links is not empty, and prefers those whose subnet has the address. So
+	// it is enough to check the first one.
 	hasNoLink := len(links) == 0
 	outsideSubnets := planned.Interfaces == nil &&
 		!model.PrefixesContain(links[0].Addrs, addr) &&

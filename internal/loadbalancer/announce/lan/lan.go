@@ -70,8 +70,8 @@ type Config struct {
 	// interface. It must not call the Speaker.
 	OnOutsideSubnet func(services []model.ServiceName, text string)
 
-	// HasSuccessor, if set, reports whether another process has taken over the node. That process then decides which node
-	// announces an address, so this one gives up an address as soon as another node announces it.
+	// HasSuccessor, if set, reports whether a newer process has taken over the node. This process's plan is then outdated,
+	// so it gives up an address as soon as another node announces it.
 	HasSuccessor func() bool
 	// IsNodeMAC, if set, reports whether a MAC address belongs to another node of the cluster. Claims from nodes are not
 	// conflicts, because a slow node may keep claiming an address for a while after it has moved.
@@ -215,11 +215,14 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 		state := s.addrs[addr]
 		switch {
 		case planned == nil || planned.Node != s.cfg.Node:
+			// The address is gone, or belongs to another node.
 			delete(s.pendingAddrs, addr)
 			s.releaseAddr(addr, planned)
 		case state == nil || state.isHandingOver():
+			// The address is new to this node, or is coming back.
 			s.pendingAddrs[addr] = true
 		case old != nil && !slices.Equal(old.Interfaces, planned.Interfaces):
+			// The address stays here, but must be announced on other interfaces.
 			state.restartAnnouncements()
 			s.nextDueAt = time.Time{}
 		}
@@ -238,6 +241,7 @@ func (s *Speaker) releaseAddr(addr netip.Addr, planned *announce.Announcement) {
 		return
 	}
 
+	// A claim within the last second is assumed to come from the address's new node.
 	canForward := planned != nil && planned.CanForward(s.cfg.Node)
 	newNodeHasAnnounced := state.claimant.isNew(time.Now())
 	switch {
@@ -251,9 +255,11 @@ func (s *Speaker) releaseAddr(addr netip.Addr, planned *announce.Announcement) {
 	s.cfg.Log.Info("stopped announcing a load balancer address", "address", addr)
 }
 
-// Publish announces the addresses that are new to this node. An address whose Services are all held stays pending until
-// one of them is programmed. Publish returns only after the announcements are sent, because a pod on another node may
-// wait for that before it stops.
+// Publish announces the addresses that are new to this node. held reports the Services whose rules could not be
+// programmed; an address is not announced until at least one of its Services has rules.
+//
+// Publish returns only after the announcements are sent, because a terminating pod on another node may be waiting for
+// them.
 func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.announceMu.Lock()
 	defer s.announceMu.Unlock()
@@ -268,8 +274,9 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	return err
 }
 
-// activatePendingAddrs plans a snapshot and makes the pending addresses due for announcement. It reports whether this
-// node has any addresses, and returns an error if it has but no interface works.
+// activatePendingAddrs plans a snapshot and makes the new addresses due for announcement, except those for which held
+// reports that no Service is programmed. It reports whether this node has any addresses. If it has, but no interface
+// works, it also returns an error.
 func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
 	held func(model.ServiceName) bool) (hasAddrs bool, err error) {
 	s.mu.Lock()
@@ -332,6 +339,7 @@ func (s *Speaker) isPlanStale() bool {
 		return false
 	}
 
+	// The plan is stale if it still lists this node as healthy, although the heartbeats say that it no longer is.
 	plannedAsHealthy := slices.ContainsFunc(s.plan.Snapshot().Peers, func(peer model.Peer) bool {
 		return peer.NodeName == s.cfg.Node && peer.State == model.PeerHealthy
 	})
@@ -422,12 +430,14 @@ func (s *Speaker) takeDueAddrs(now time.Time) (addrsByLink map[*linkTransport][]
 		return nil, s.nextDueAt.Sub(now)
 	}
 	if s.isPlanStale() {
+		// Check again soon, because a new plan will follow the stall.
 		return nil, minRetryDelay
 	}
 
 	addrsByLink = map[*linkTransport][]netip.Addr{}
 	s.nextDueAt = now.Add(slowAnnounceInterval)
 	for addr, state := range s.addrs {
+		// An address that is being handed over is still answered for, but no longer announced.
 		if state.isHandingOver() {
 			if !now.Before(state.handoverEndsAt) {
 				delete(s.addrs, addr)

@@ -105,6 +105,7 @@ func listLinks(ns netns.NS, nodeAddrs []netip.Addr, previous []Link) ([]Link, er
 		}
 		link := Link{Name: attrs.Name, Index: attrs.Index, MAC: MAC(attrs.HardwareAddr), Addrs: addrsByIndex[attrs.Index]}
 
+		// An interface with one of the node's addresses is used regardless of its kind and name.
 		isUp := attrs.Flags&net.FlagUp != 0
 		if isUp && slices.ContainsFunc(nodeAddrs, link.HasAddr) {
 			usable = append(usable, link)

@@ -98,6 +98,7 @@ func (l *ndpLink) joinGroup(group netip.Addr) error {
 		return nil
 	}
 
+	// Each socket can join only a limited number of groups, so use the newest socket or open another one.
 	var err error
 	n := len(l.groupSockets)
 	if n > 0 {
@@ -185,10 +186,12 @@ func parseNDP(b []byte) (msg Message, ok bool) {
 	if len(b) < solicitationLen {
 		return msg, false
 	}
+	// The upper four bits hold the IP version. The maximum hop limit proves that no router has forwarded the packet.
 	if b[0]>>4 != 6 || b[offsetNextHeader] != unix.IPPROTO_ICMPV6 || b[offsetHopLimit] != ndpHopLimit {
 		return msg, false
 	}
 
+	// Cut off any padding that follows the payload.
 	packetLen := ipv6HeaderLen + int(binary.BigEndian.Uint16(b[offsetPayloadLen:]))
 	if packetLen < solicitationLen || packetLen > len(b) {
 		return msg, false
@@ -206,6 +209,7 @@ func parseNDP(b []byte) (msg Message, ok bool) {
 	msg.From = netip.AddrFrom16([16]byte(b[offsetSource:]))
 	msg.Addr = netip.AddrFrom16([16]byte(b[offsetTarget:]))
 
+	// The sender's MAC address is in an option, whose type depends on the kind of message.
 	macOption := byte(optSourceLinkAddr)
 	if isAdvertisement {
 		macOption = optTargetLinkAddr
@@ -215,6 +219,7 @@ func parseNDP(b []byte) (msg Message, ok bool) {
 		return msg, false
 	}
 
+	// A Message represents an announcement by From == Addr. Without a MAC address, an announcement is useless.
 	if isAdvertisement {
 		msg.From = msg.Addr
 		if msg.MAC == (MAC{}) {
@@ -233,6 +238,7 @@ func parseLinkAddrOption(options []byte, optionType byte) (mac MAC, ok bool) {
 		if len(options) < 2 {
 			return mac, false
 		}
+		// An option starts with its type, and its length in units of 8 bytes.
 		optionLen := 8 * int(options[1])
 		if optionLen == 0 || optionLen > len(options) {
 			return mac, false
@@ -300,9 +306,11 @@ func icmpv6Checksum(packet []byte) uint16 {
 		b = b[2:]
 	}
 	if len(b) > 0 {
+		// An odd last byte is padded with a zero.
 		sum += uint32(b[0]) << 8
 	}
 
+	// Fold the carries back into the lower 16 bits (one's complement addition).
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}

@@ -228,6 +228,7 @@ func (s *socket) Send(to MAC, packet []byte) error {
 	var sendErr error
 	writeErr := rawConn.Write(func(fd uintptr) bool {
 		sendErr = unix.Sendto(int(fd), packet, 0, addr)
+		// Returning false makes Write wait until the socket is writable, and call this function again.
 		return sendErr != unix.EAGAIN && sendErr != unix.EINTR
 	})
 	if err := errors.Join(writeErr, sendErr); err != nil {

@@ -26,7 +26,8 @@ const (
 	acceptedSetName = "accepted"
 )
 
-// probeCounterKey returns the key of the set element that counts the accepted probes.
+// probeCounterKey returns the key of the only element in the set of accepted probes. The key is probePriority, so a
+// rule that looks up a probe's packet priority in the set increments that element's counter.
 func probeCounterKey() []byte { return nfnl.NativeU32(probePriority) }
 
 // probeFirewall sends a probe to each port, and returns the ports for which a firewall dropped it. All ports must be of
@@ -51,6 +52,7 @@ func (p *EgressPath) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropp
 			return nil, err
 		}
 
+		// If the counter of accepted probes has not increased, a firewall has dropped this probe.
 		before := accepted
 		accepted, err = p.countAcceptedProbes(family)
 		if err != nil {
@@ -83,6 +85,7 @@ func (p *EgressPath) ensureProbeTable(family nfnl.Family) error {
 		}
 		return nfnl.Rule{Family: family, Table: tableName, Chain: chain, Exprs: append(matchProbe, actions...)}
 	}
+	// The lookup only serves to count the probe: reg still holds its priority, which is the key of the set's element.
 	rules := []nfnl.Rule{
 		probeRule("first", nfnl.NoTrack()),
 		probeRule("last", nfnl.Lookup(acceptedSetName, reg), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),
@@ -92,6 +95,7 @@ func (p *EgressPath) ensureProbeTable(family nfnl.Family) error {
 		b.AddSet(nfnl.Set{Family: family, Table: tableName, Name: acceptedSetName, KeyType: nfnl.TypeMark, KeyLen: 4})
 		b.AddElements(family, tableName, acceptedSetName, nfnl.Element{Key: probeCounterKey(), HasCounter: true})
 
+		// One chain runs before conntrack, and the other after every firewall.
 		chain := nfnl.Chain{Family: family, Table: tableName, Type: "filter", Hook: nfnl.Output}
 		chain.Name = "first"
 		chain.Priority = nfnl.PriorityRaw - 1
@@ -128,6 +132,7 @@ func sendProbe(linkName string, dst netip.AddrPort) error {
 		level, ttl = unix.IPPROTO_IPV6, unix.IPV6_UNICAST_HOPS
 	}
 
+	// Give the probe its identifying priority, and the TTL and interface of a packet that is passed on.
 	err = errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, probePriority),
 		unix.SetsockoptInt(fd, level, ttl, int(DSRMark().Bits)),
@@ -136,6 +141,7 @@ func sendProbe(linkName string, dst netip.AddrPort) error {
 		return fmt.Errorf("prepare the socket for a probe: %w", err)
 	}
 
+	// Connecting sends the SYN. The socket does not block, and whether the connection succeeds is irrelevant.
 	err = unix.Connect(fd, addr)
 	if errors.Is(err, unix.EINPROGRESS) || errors.Is(err, unix.ECONNREFUSED) {
 		return nil

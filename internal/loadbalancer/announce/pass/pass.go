@@ -8,7 +8,8 @@
 //   - It keeps its receive timestamp, which the fq qdisc mistakes for a departure time (qdisc.go).
 //   - It traverses the OUTPUT hook, and conntrack does not track it (firewall.go).
 //
-// A Path works around the first problem and detects the second. It does so only while the node passes packets on.
+// An EgressPath works around the first problem and detects the second. It does so only while the node passes packets
+// on.
 package pass
 
 import (
@@ -35,7 +36,7 @@ const (
 	maxProbes     = 256 // the maximum number of ports to probe per IP family in one check
 )
 
-// Config configures a Path.
+// Config configures an EgressPath.
 type Config struct {
 	Node   model.Node              // only Netns and Addrs are used
 	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
@@ -85,7 +86,7 @@ type EgressPath struct {
 	obstacles    *Obstacles
 }
 
-// New returns a Path. It reports no obstacles until its first check.
+// New returns an EgressPath. It reports no obstacles until its first check.
 func New(cfg Config) (*EgressPath, error) {
 	ns := netns.FromPath(cfg.Node.Netns)
 	conn, err := nfnl.Open(ns)
@@ -101,7 +102,7 @@ func New(cfg Config) (*EgressPath, error) {
 // Close closes the netlink connection. The rules stay in the kernel, so that open connections keep working.
 func (p *EgressPath) Close() error { return p.conn.Close() }
 
-// RemoveRules deletes the nftables rules that any Path has installed in the namespace.
+// RemoveRules deletes the nftables rules that any EgressPath has installed in the namespace.
 func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }
@@ -114,7 +115,7 @@ func (p *EgressPath) AddPortSource(ports func() []netip.AddrPort) {
 	p.portSources = append(p.portSources, ports)
 }
 
-// RequestCheck wakes up an idle Path, so that it queries its port sources and runs a check. It does not block.
+// RequestCheck wakes up an idle EgressPath, so that it queries its port sources and runs a check. It does not block.
 func (p *EgressPath) RequestCheck() { p.checkRequested.Notify() }
 
 // AdvertiseDSRSupport tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
@@ -156,8 +157,8 @@ func (p *EgressPath) setObstacles(obstacles *Obstacles) {
 	}
 }
 
-// Run checks the Path periodically while it is in use, and on request while it is idle. It returns nil when ctx is
-// canceled.
+// Run checks the EgressPath periodically while it is in use, and on request while it is idle. It returns nil when ctx
+// is canceled.
 func (p *EgressPath) Run(ctx context.Context) error {
 	var tick <-chan time.Time
 	requests := p.checkRequested
@@ -169,6 +170,7 @@ func (p *EgressPath) Run(ctx context.Context) error {
 		case <-requests:
 		}
 
+		// Wait for either the timer or a request. The other channel is set to nil, which disables its case above.
 		inUse := p.Check()
 		if inUse {
 			tick = time.After(checkInterval)
@@ -180,8 +182,8 @@ func (p *EgressPath) Run(ctx context.Context) error {
 	}
 }
 
-// Check looks for obstacles and reports whether the Path is in use. If no port source lists a port, it removes the
-// Path's rules.
+// Check looks for obstacles and reports whether the EgressPath is in use. If no port source lists a port, it removes
+// the nftables rules of this package.
 func (p *EgressPath) Check() (inUse bool) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
@@ -209,7 +211,8 @@ func (p *EgressPath) Check() (inUse bool) {
 	return true
 }
 
-// prepareAndProbe probes the firewall for the given ports, and installs the fq workaround on the interfaces in use.
+// prepareAndProbe finds the obstacles for packets to the given ports in two steps. It probes the firewall in each IP
+// family. It then installs the workaround for the fq qdisc, which is an obstacle only if the kernel cannot do that.
 func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
@@ -226,8 +229,10 @@ func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, err
 			continue // no packets of this IP family are passed on
 		}
 
+		// Packets leave on the interface that has the node's address. Both families may use the same one.
 		link := links[i]
-		if len(usedLinks) == 0 || usedLinks[0].Index != link.Index {
+		alreadyListed := slices.ContainsFunc(usedLinks, func(l lan.Link) bool { return l.Index == link.Index })
+		if !alreadyListed {
 			usedLinks = append(usedLinks, link)
 		}
 
@@ -246,6 +251,7 @@ func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, err
 		}
 	}
 
+	// Only one node-wide obstacle is reported, and the firewall's takes precedence.
 	qdiscObstacle, err := p.ensureFQWorkaround(usedLinks)
 	obstacles.NodeWide = cmp.Or(obstacles.NodeWide, qdiscObstacle)
 	return obstacles, err

@@ -19,8 +19,8 @@ import (
 // statement clears the timestamp. The workaround is therefore a rule in the interface's egress hook that forwards each
 // copy to the same interface once more.
 
-// ensureFQWorkaround installs the egress rules on the interfaces that use the fq qdisc. It returns an obstacle if the
-// kernel does not support these rules.
+// ensureFQWorkaround keeps the fq qdisc from dropping passed packets, by installing rules that clear their timestamps
+// on the interfaces that use fq. It returns an obstacle if the kernel does not support these rules.
 func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err error) {
 	var fqLinks []lan.Link
 	err = p.netns.Do(func() error {
@@ -28,9 +28,10 @@ func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err 
 		return err
 	})
 	if err != nil || len(fqLinks) == 0 {
-		return "", err // leftover rules are harmless, and are removed when the Path is no longer in use
+		return "", err // leftover rules are harmless, and are removed once no packets are passed on
 	}
 
+	// The comment lists the interfaces, so that ensureTable replaces the table when they change.
 	comment := "clears the timestamps of passed packets, for the queue fq of"
 	var rules []nfnl.Rule
 	for _, link := range fqLinks {
@@ -65,6 +66,7 @@ func egressRules(link lan.Link) (rules []nfnl.Rule) {
 	const resentPriority = 0x6d69_0000 // the lower bits stay 0, because qdiscs use them to select a band
 
 	reg := nfnl.R(0)
+	// Unless the packet already has resentPriority, set that priority and forward the packet to the same interface.
 	resend := []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaPriority, reg),
 		nfnl.Cmp(nfnl.NotEqual, reg, nfnl.NativeU32(resentPriority)),
@@ -139,12 +141,14 @@ func linkStack(index int, links []netlink.Link) []int {
 		}
 	}
 
+	// The stack grows during the loop, so the lower interfaces of each added interface are visited too.
 	for i := 0; i < len(stack); i++ {
 		for _, link := range links {
 			attrs := link.Attrs()
 			if attrs.MasterIndex == stack[i] {
 				add(attrs.Index)
 			}
+			// With a NetNsID, the parent is in another network namespace, as for one end of a veth pair.
 			hasLocalParent := attrs.ParentIndex != 0 && attrs.NetNsID < 0
 			if attrs.Index == stack[i] && hasLocalParent {
 				add(attrs.ParentIndex)

@@ -29,6 +29,7 @@ type movedAddress struct {
 // lists the nodes that have missed heartbeats for too long.
 func (m *movedAddress) updateHistory(snapshot *model.Snapshot, announcement *announce.Announcement,
 	expiredNodes []string) {
+	// Once the guessed node really announces the address, it is no longer a guess.
 	if announcement.Node == m.guessedNode {
 		m.guessedNode = ""
 	}
@@ -93,8 +94,8 @@ func peerState(peers []model.Peer, node string) model.PeerState {
 	return model.PeerHealthy
 }
 
-// historyFromElements restores the history of an address from the set elements that the previous process has left. self
-// is the name of this node.
+// historyFromElements restores the list of an address's announcers from the set elements that the previous process has
+// left. self is the name of this node.
 func historyFromElements(elements []element, self string, nodesByAddr map[netip.Addr]string) history {
 	stored := make(history, maxHistory)
 	var legacy history // earlier releases stored only the last move
@@ -109,6 +110,7 @@ func historyFromElements(elements []element, self string, nodesByAddr map[netip.
 		}
 	}
 
+	// Remove the unused slots, and the nodes that no longer exist.
 	stored = slices.DeleteFunc(stored, func(name string) bool { return name == "" })
 	if len(stored) == 0 {
 		return legacy
@@ -132,6 +134,7 @@ func (s suspectNodes) withSnapshot(snapshot *model.Snapshot, self string,
 	suspects = suspectNodes{}
 	addSuspect := func(node string) {
 		if node != self {
+			// A node that was suspect before keeps its original time.
 			suspects[node] = cmp.Or(s[node], now)
 		}
 	}
@@ -156,8 +159,8 @@ func (s suspectNodes) withSnapshot(snapshot *model.Snapshot, self string,
 }
 
 // convergencePeriod returns how long nodes may disagree about a new relay order. The period is short if the order ends
-// with a suspect node: all nodes notice that at about the same time, and the node's clients should not wait longer than
-// their drain timeout.
+// with a node that may be dead. All nodes notice such a failure at about the same time, and the node's clients should
+// not wait longer than their drain timeout.
 func (s suspectNodes) convergencePeriod(order []string) time.Duration {
 	lastNode := order[len(order)-1]
 	if _, isSuspect := s[lastNode]; isSuspect {

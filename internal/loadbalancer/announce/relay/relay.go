@@ -75,7 +75,7 @@ type Relay struct {
 	plan               *announce.Plan
 	moved              map[netip.Addr]*movedAddress
 	suspects           suspectNodes
-	obstacles          *pass.Obstacles // the Path's obstacles at the time of the last snapshot
+	obstacles          *pass.Obstacles // the result of cfg.Path.Obstacles at the time of the last snapshot
 	hasInheritedTables bool            // no snapshot has been planned yet, so the tables are the previous process's
 }
 
@@ -109,7 +109,8 @@ func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 // Name returns the component's name in the status.
 func (r *Relay) Name() string { return "relay" }
 
-// relayedPorts returns the TCP ports of all moved addresses, which the Path must check for obstacles.
+// relayedPorts returns the TCP ports of all moved addresses. The EgressPath checks that their packets can leave the
+// node.
 func (r *Relay) relayedPorts() []netip.AddrPort {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,8 +150,10 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 
 	plan := r.plan.Next(next)
 	obstacles := r.cfg.Path.Obstacles()
+	// On the first snapshot without a predecessor, addresses may have moved while no agent on this node was watching.
 	coldStart := r.hasInheritedTables && !r.cfg.HasPredecessor
 
+	// Start a history for each address that moves for the first time, and collect the changed addresses that have one.
 	changed := map[netip.Addr]bool{}
 	plan.Diff(r.plan, func(addr netip.Addr, old, current *announce.Announcement) {
 		hasMoved := old != nil && current != nil && old.Node != "" && old.Node != current.Node
@@ -184,8 +187,8 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 	r.hasInheritedTables = false
 }
 
-// guessLastAnnouncer adds the runner-up of the election to the history of an address that this node announces right
-// after starting. While this node was down or not yet in the cluster, the runner-up probably announced the address.
+// guessLastAnnouncer guesses which node announced an address while this node was down or not yet in the cluster. That
+// was probably the runner-up of the election, so it adds the runner-up to the address's history.
 func (r *Relay) guessLastAnnouncer(announcement *announce.Announcement) {
 	runnerUp := announcement.RunnerUp()
 	if runnerUp == "" {
@@ -243,6 +246,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 		elements = append(elements, element{set: setAnnouncers, number: uint16(i), node: nodeAddr})
 	}
 
+	// Have the EgressPath check that packets to these ports can leave the node.
 	for _, frontend := range announcement.Frontends() {
 		if frontend.Protocol == model.TCP {
 			moved.tcpPorts = append(moved.tcpPorts, frontend.Addr)
@@ -250,6 +254,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	}
 	r.cfg.Path.RequestCheck()
 
+	// After the order changes, the other nodes need some time to arrive at the same order.
 	order := moved.history.relayOrder(snapshot.Peers, r.suspects)
 	if !slices.Equal(order, moved.order) {
 		moved.order = order
@@ -262,6 +267,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	}
 	r.tables.setDesired(addr, elements)
 
+	// Only the announcer records the Event, although every node sees the move.
 	if obstacle != "" && announcement.Node == r.cfg.Node {
 		text := fmt.Sprintf("connections end when %s moves to node %s: %s", addr, r.cfg.Node, obstacle)
 		r.cfg.Warn(announcement.Services, text)
@@ -291,6 +297,7 @@ func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *annou
 	self := r.cfg.Node
 	announcer, earlier := moved.order[0], moved.order[1:]
 
+	// Enable relaying for the address. Every node but the announcer also needs to know where to return unknown packets.
 	elements := []element{{set: setMoved}, {set: setUnsettled, expiresAt: moved.settlesAt}}
 	if announcer != self {
 		elements = append(elements, element{set: setLast, node: nodeAddr(announcer)})
@@ -303,6 +310,8 @@ func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *annou
 		elements = append(elements, element{set: setNow, node: nodeAddr(announcer)})
 	}
 
+	// TCP segments go to the next earlier announcer, unless this node is the only one. If that node may be dead, the
+	// entries expire on their own.
 	next := nextInRing(self, earlier)
 	if next == self {
 		return elements

@@ -38,7 +38,7 @@ func mapsToNode(set string) bool { return set != setMoved && set != setUnsettled
 // hasTimeout reports whether the elements of a set expire.
 func hasTimeout(set string) bool { return set == setStalled || set == setUnsettled }
 
-// A relayed packet has a TTL of the binary form 1001 DHHH, where D is the doubt bit and H counts down the hops; see
+// A relayed packet has a TTL of the binary form 1001 NHHH, where N is noResetBit and H counts down the hops; see
 // pass.TTLMark. Agents of all releases must agree on this format.
 const (
 	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
@@ -47,7 +47,7 @@ const (
 	hopsMask   = 0b0111
 	// initialHops is the value of H on the node that received the packet from the client.
 	initialHops = hopsMask
-	// hopsLeftBit is the bit of H that stays set as long as the packet may be relayed to another node.
+	// hopsLeftBit is the highest bit of H. It stays set as long as the packet may be relayed to another node.
 	hopsLeftBit = 0b0100
 	// returnHops is the value of H for the hop back to the announcer. That hop decrements H, which clears this bit.
 	returnHops = 0b0010
@@ -115,7 +115,8 @@ func lookupExprs(header nfnl.Header, set string) []nfnl.Expr {
 	return append(exprs, nfnl.LookupMap(set, keyRegister, nodeRegister))
 }
 
-// buildRules returns all rules of an IP family's table. A packet that they accept is translated like a new connection.
+// buildRules returns all rules of an IP family's table. They relay a packet that conntrack does not know from node to
+// node, and count these hops in its TTL. A packet that they accept is translated like a new connection.
 func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(chain, comment string, exprs ...[]nfnl.Expr) {
@@ -133,7 +134,8 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	}
 	ttl := pass.TTL{Header: family.Header()}
 
-	// Select the packets that may need to be relayed.
+	// Select the packets that may need to be relayed. With nfnl.Equal, these matches require that none of the given bits
+	// is set.
 	ctState := nfnl.Ct(nfnl.CtState, keyRegister)
 	unknownToConntrack := nfnl.MatchBits(ctState, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
 	notSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal)
@@ -143,10 +145,12 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 		nfnl.Cmp(nfnl.Equal, keyRegister, nfnl.InterfaceName(linkName)),
 	}
 	add("prerouting", "unknown to conntrack, and not handled by direct server return",
-		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_TCP), notSYN, notDSR, fromLink, lookup(setMoved), gotoChain("segments"))
+		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_TCP), notSYN, notDSR, fromLink,
+		lookup(setMoved), gotoChain("segments"))
 	add("prerouting", "unknown to conntrack",
 		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(setNow), gotoChain("datagrams"))
 
+	// Building blocks for the rules below. nftables sends a copy to a node, so the original is dropped.
 	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}
 	sendToNode := append([]nfnl.Expr{nfnl.Duplicate(nodeRegister)}, drop...)
 	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHops))
@@ -155,13 +159,19 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	forbidReset := ttl.SetBits(noResetBit, noResetBit)
 	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
 
-	// Relay TCP segments through the earlier announcers.
+	// Drop a TCP segment that has run out of hops, and start counting the hops of a segment from a client.
 	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, exhaustedMark), drop)
 	add("segments", "from the client", markIfFromClient)
-	add("segments", "maybe only outside the window", nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual), forbidReset)
+
+	// Forbid a reset if the connection may exist after all, and try the earlier announcers in order.
+	isInvalid := nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual)
+	add("segments", "maybe only outside the window", isInvalid, forbidReset)
 	add("segments", "nodes may disagree", lookup(setUnsettled), forbidReset)
 	add("segments", "to the next node", hasHopsLeft, lookup(setBefore), sendToNode)
 	add("segments", "to a node that may be stalled", hasHopsLeft, lookup(setStalled), sendToNode)
+
+	// No node knows the segment. Return it to the announcer to be reset, or drop it if that is forbidden. The announcer
+	// has no entry in setLast, so only the last rule applies to it.
 	add("segments", "not found, in doubt", resetForbidden, lookup(setLast), drop)
 	add("segments", "back to the announcer", mayReturn, lookup(setLast), ttl.SetBits(hopsMask, returnHops), sendToNode)
 	add("segments", "back here, in doubt", resetForbidden, ttl.Compare(hopsMask, nfnl.NotEqual, initialHops), drop)

@@ -15,8 +15,8 @@ import (
 type element struct {
 	set       string
 	number    uint16     // the port or index in the key; see keyHasNumber
-	node      netip.Addr // the map value; see mapsToNode
-	expiresAt time.Time  // see hasTimeout
+	node      netip.Addr // the map value; zero in a plain set
+	expiresAt time.Time  // zero unless the set's elements expire
 }
 
 // toNetlink encodes the element for the given load balancer address. It does not set the timeout.
@@ -142,6 +142,7 @@ func (t *tables) buildBatch(linkName string, now time.Time) *nfnl.Batch {
 	for addr, want := range t.pending {
 		family := nfnl.FamilyOf(addr)
 		changedFamilies[family] = true
+		// Write the rules the first time that a family is used, and again if the node's interface has changed.
 		if t.ruleLinks[family] != linkName {
 			installTable(b, family, linkName)
 			t.ruleLinks[family] = linkName

@@ -167,6 +167,7 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 			nextWarnAt = time.Now().Add(time.Minute)
 		}
 
+		// When replacing kube-proxy, poll a port that is in use quickly, to take it over as soon as it is released.
 		if s.shouldWaitForPort(err) {
 			s.portWaiter.waitForTurn(ctx)
 			continue
@@ -184,6 +185,7 @@ func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16,
 		return err
 	}
 
+	// If another process has just released this port, it has probably released its other ports too.
 	s.portWaiter.wakeAll()
 	server := newHTTPServer(handler)
 	serveErrs := make(chan error, len(listeners))
@@ -213,6 +215,7 @@ func (s *Server) serveNodeHealth(w http.ResponseWriter, probe nodeProbe) {
 	now := time.Now()
 	healthy, lastUpdated := s.proxyHealth(now)
 	report := nodeHealth{LastUpdated: lastUpdated, CurrentTime: now, Healthy: healthy, Status: map[string]familyHealth{}}
+	// After the first update, list a status for each IP family that the node has.
 	if n := s.node.Load(); n != nil && !lastUpdated.IsZero() {
 		families := map[string]bool{"IPv4": n.Addr(false).IsValid(), "IPv6": n.Addr(true).IsValid()}
 		for family, hasAddr := range families {
@@ -222,6 +225,7 @@ func (s *Server) serveNodeHealth(w http.ResponseWriter, probe nodeProbe) {
 		}
 	}
 
+	// Unlike /livez, /healthz also fails while the node is being deleted.
 	ok := healthy
 	counter := s.metrics.livez
 	if probe == probeHealthz {

@@ -127,15 +127,16 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 			s.closePort(name)
 			continue
 		}
+		// Endpoints that are added must not count until Publish, when they are programmed.
 		lowered := check.Min(*p.check.Load())
 		p.check.Store(&lowered)
 	}
 	return nil
 }
 
-// updatePlan computes the plan for next. If the node's NodePort addresses have changed, it closes all ports, so that
-// Publish reopens them at the new addresses. As in kube-proxy, health checks are served at the same addresses as
-// NodePorts. These include loopback unless --nodeport-addresses excludes it.
+// updatePlan computes the plan for next. As in kube-proxy, health checks are served at the same addresses as NodePorts,
+// which include loopback unless --nodeport-addresses excludes it. If these addresses have changed, updatePlan closes
+// all ports, so that Publish reopens them.
 func (s *Server) updatePlan(next *model.Snapshot) {
 	s.plan = s.plan.Next(next)
 	s.node.Store(next.Node)
@@ -155,21 +156,23 @@ func (s *Server) updatePlan(next *model.Snapshot) {
 	}
 }
 
-// nodePortAddrs returns the addresses at which the node serves NodePorts. An agent uses the addresses of the host,
-// regardless of those in the Node object.
+// nodePortAddrs returns the addresses at which the node serves NodePorts.
 func (s *Server) nodePortAddrs(node *model.Node) []netip.Addr {
 	addrs := withLoopback(node.Addrs)
 	switch {
 	case node.KubeProxy == nil:
+		// Only minato-agent has kube-proxy settings. Other nodes use the addresses in the Node object.
 	case len(node.NodePortRanges()) == 0:
+		// Without --nodeport-addresses, all addresses serve NodePorts.
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:
+		// The ranges may select any address of the host, not only those in the Node object.
 		err := s.cfg.Netns.Do(func() (err error) {
 			addrs, err = netns.HostAddrs()
 			return err
 		})
 		if err != nil {
-			return s.addrs
+			return s.addrs // keep the current addresses
 		}
 
 		slices.SortFunc(addrs, netip.Addr.Compare)
@@ -179,8 +182,8 @@ func (s *Server) nodePortAddrs(node *model.Node) []netip.Addr {
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return !node.ServesNodePortsAt(a) })
 }
 
-// Publish opens the ports in next and updates their responses. A held Service keeps its current response, or reports no
-// endpoints if its port is new. If a port cannot be opened, Publish still opens the others and returns an error.
+// Publish opens the ports in next and updates their responses. held reports the Services whose rules could not be
+// programmed. If a port cannot be opened, Publish still opens the others and returns an error.
 func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,6 +201,7 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	for _, name := range slices.SortedFunc(maps.Keys(s.plan.Checks), model.ServiceName.Compare) {
 		check := s.plan.Checks[name]
 		p := s.ports[name]
+		// A Service that is not programmed keeps its current response, or reports no endpoints if its port is new.
 		if held(name) {
 			if p != nil {
 				continue
@@ -259,6 +263,7 @@ func (s *Server) retryOpen(name model.ServiceName, p *servicePort) (again bool) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	// The port may have been closed or replaced while this goroutine was waiting.
 	if s.ports[name] != p {
 		return false
 	}
