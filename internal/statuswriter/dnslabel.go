@@ -29,7 +29,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	})
 
 	// Once a minato pod has the label, a CoreDNS pod counts only if it is ready.
-	switched := slices.ContainsFunc(servers, isMinatoDNS)
+	minatoHasLabel := slices.ContainsFunc(servers, isMinatoDNS)
 	for _, server := range servers {
 		if server.Name == pod {
 			return nil // already labeled
@@ -37,7 +37,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 		if isMinatoDNS(server) {
 			continue
 		}
-		if !switched || slices.ContainsFunc(server.Status.Conditions, isReady) {
+		if !minatoHasLabel || slices.ContainsFunc(server.Status.Conditions, isReady) {
 			return nil // another DNS server is in use
 		}
 	}
@@ -47,7 +47,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	switch {
 	case err == nil:
 		a.Log.Info("no other program serves the cluster's DNS, so this pod takes its queries")
-	case switched:
+	case minatoHasLabel:
 		return fmt.Errorf("take the label %s, which the older pods have (or set dns.serve=true): %w", model.DNSSelector, err)
 	default:
 		a.Log.Warn("no pod has the label "+model.DNSSelector+", and this one cannot take it", "error", err)

@@ -94,11 +94,11 @@ type podsState struct {
 
 // ownedStatus tracks the status that the Ingress pods have assigned to one Ingress.
 type ownedStatus struct {
-	uid         string
-	status      ingressStatus
-	replaced    *model.Ingress // version of the Ingress that the last write replaced
-	writtenAt   time.Time      // zero before the first write
-	repairDelay time.Duration  // backoff before the same status is written again
+	uid                string
+	status             ingressStatus
+	ingressAtLastWrite *model.Ingress // version of the Ingress that the last write replaced
+	writtenAt          time.Time      // zero before the first write
+	repairDelay        time.Duration  // backoff before the same status is written again
 }
 
 // reconcileForPods writes the status of Ingresses when the proxies are IngressPods. It leaves a status alone while
@@ -112,8 +112,8 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 			"or let it select the Ingress pods", "service", ProxyService)
 	}
 
-	want := w.cfg.Pods.desiredStatus(s)
-	if !want.isEmpty() {
+	podsStatus := w.cfg.Pods.desiredStatus(s)
+	if !podsStatus.isEmpty() {
 		w.pods.noAddressSince = time.Time{}
 	} else if w.pods.noAddressSince.IsZero() {
 		w.pods.noAddressSince = time.Now()
@@ -123,7 +123,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	wait := max(w.cfg.ReportDelay-time.Since(w.pods.noAddressSince), 0)
 	inherited, recheckAfter := w.pods.predecessors.statusesByClass(s, proxySvc)
 	noAddressReason := ""
-	if want.isEmpty() && wait == 0 && len(inherited) == 0 {
+	if podsStatus.isEmpty() && wait == 0 && len(inherited) == 0 {
 		noAddressReason = fmt.Sprintf(
 			"it has no address, because Service %s has none; see `kubectl -n %s describe service %s`",
 			proxySvc, proxySvc.Namespace, proxySvc.Name)
@@ -131,7 +131,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 
 	state := ingressState{
 		planVersion: w.plan.IngressVersion(),
-		locations:   fmt.Sprint(want, inherited, recheckAfter > 0, agentsServe, noAddressReason),
+		locations:   fmt.Sprint(podsStatus, inherited, recheckAfter > 0, agentsServe, noAddressReason),
 	}
 	if state == w.writtenState && !due {
 		return 0, nil // only endpoints have changed
@@ -164,7 +164,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 			if status.isEmpty() && inherits {
 				status = inheritedStatus
 			} else if status.isEmpty() {
-				status = want
+				status = podsStatus
 			}
 
 			pause, err := w.enforceStatus(ctx, ing, record, status)
@@ -206,15 +206,15 @@ func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, o
 		*owned = ownedStatus{uid: owned.uid, status: want}
 	}
 
-	since := time.Since(owned.writtenAt)
+	sinceWrite := time.Since(owned.writtenAt)
 	switch {
 	case want.equal(statusOf(ing)):
 		return 0, nil
-	case owned.replaced == ing && since < minRepairDelay: // the last write is in no snapshot yet
-		return minRepairDelay - since, nil
-	case since < owned.repairDelay:
-		return owned.repairDelay - since, nil
-	case since > 2*maxRepairDelay:
+	case owned.ingressAtLastWrite == ing && sinceWrite < minRepairDelay: // the last write is in no snapshot yet
+		return minRepairDelay - sinceWrite, nil
+	case sinceWrite < owned.repairDelay:
+		return owned.repairDelay - sinceWrite, nil
+	case sinceWrite > 2*maxRepairDelay:
 		owned.repairDelay = 0
 	default:
 		owned.repairDelay = min(max(2*owned.repairDelay, minRepairDelay), maxRepairDelay)
@@ -226,7 +226,7 @@ func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, o
 		return 0, err
 	}
 
-	owned.replaced = ing
+	owned.ingressAtLastWrite = ing
 	owned.writtenAt = time.Now()
 	return minRepairDelay, nil // check again: a write that is undone at once may never show in a snapshot
 }

@@ -157,7 +157,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	withholdReleasedAddrs(plan.Decisions, w.pending.releasedAddrs())
 
 	now := time.Now()
-	var due []*ipam.Decision
+	var toApply []*ipam.Decision
 	w.unfinished = ipam.ServiceSet{}
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
@@ -168,11 +168,11 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 		if b, failed := w.backoff[d.Service]; failed && b.retryAt.After(now) {
 			requeueAfter = shorterWait(requeueAfter, b.retryAt.Sub(now))
 		} else if w.pending.byService[d.Service] == nil {
-			due = append(due, d)
+			toApply = append(toApply, d)
 		}
 	}
 
-	inUse, err := w.probeNewAddrs(ctx, due)
+	inUse, err := w.probeNewAddrs(ctx, toApply)
 	switch {
 	case err != nil && ctx.Err() == nil:
 		w.inSync = false
@@ -187,7 +187,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	}
 
 	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
-	for _, d := range due {
+	for _, d := range toApply {
 		finished := w.applyDecision(ctx, s, d)
 		if ctx.Err() != nil {
 			return 0

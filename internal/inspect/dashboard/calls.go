@@ -22,7 +22,7 @@ func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[stri
 // addCall adds an Edge for a call to a Service that was found in a workload's configuration. The setting may be unused,
 // so a mistake in it only makes the Edge doubtful.
 func (g *graph) addCall(c *check.Call) {
-	finding, doubtful := g.findings.findingsByCall[c]
+	finding, hasFinding := g.findings.findingsByCall[c]
 	name := explain.ParseObjectName(c.Service)
 	e := Edge{Outcome: Passes}
 	if c.Service == "" && finding.Cause.Kind == "Service" {
@@ -31,8 +31,8 @@ func (g *graph) addCall(c *check.Call) {
 
 	s := g.snapshot.Service(name)
 	label := c.To
-	unknownTarget := s == nil && (!doubtful || name.Name == "")
-	failsWithoutFinding := c.Verdict != explain.Delivered && !doubtful && c.Code != model.NoEndpoints
+	unknownTarget := s == nil && (!hasFinding || name.Name == "")
+	failsWithoutFinding := c.Verdict != explain.Delivered && !hasFinding && c.Code != model.NoEndpoints
 	if unknownTarget || failsWithoutFinding {
 		return
 	}
@@ -45,7 +45,7 @@ func (g *graph) addCall(c *check.Call) {
 		label = portText(s.Ports[i])
 	}
 
-	if doubtful && e.Outcome == Passes {
+	if hasFinding && e.Outcome == Passes {
 		e.Outcome = Doubtful
 		e.Reason = finding.Reason
 	}

@@ -34,7 +34,7 @@ type clientIndex struct {
 }
 
 func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr]client) *clientIndex {
-	d := &clientIndex{
+	index := &clientIndex{
 		snapshot:         s,
 		pods:             map[netip.Addr]client{},
 		workloads:        map[string]model.ObjectRef{},
@@ -47,23 +47,23 @@ func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr
 		p := &pods[i]
 		name := p.Namespace + "/" + p.Name
 		c := client{p.Workload(), "pod/" + name}
-		d.workloads[name] = c.workload
+		index.workloads[name] = c.workload
 		if p.HostNetwork || !p.Addr.IsValid() {
 			continue
 		}
-		current := d.originByWorkload[c.workload]
+		current := index.originByWorkload[c.workload]
 		if !p.IsTerminated() && (current == "" || c.origin < current) {
-			d.originByWorkload[c.workload] = c.origin
+			index.originByWorkload[c.workload] = c.origin
 		}
 
 		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
-			_, taken := d.pods[a]
+			_, taken := index.pods[a]
 			if a.IsValid() && (!taken || !p.IsTerminated()) {
-				d.pods[a] = c
+				index.pods[a] = c
 			}
 		}
 	}
-	return d
+	return index
 }
 
 // addProxies adds the addresses from which the proxies of `minato up` connect while there are NetworkPolicies.

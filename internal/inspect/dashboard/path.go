@@ -86,9 +86,9 @@ func buildPath(r explain.Result, s *model.Snapshot) []Step {
 	last := len(b.steps) - 1
 	switch {
 	case r.Verdict != explain.Delivered:
-		unused := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
+		allExcluded := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
 		b.addStep("end", newStop(Fails, string(r.Verdict), r.Reason))
-		if unused { // the connection ends before these endpoints
+		if allExcluded { // the connection ends before these endpoints
 			b.steps[last], b.steps[last+1] = b.steps[last+1], b.steps[last]
 		}
 	case r.Doubt != "":

@@ -17,16 +17,16 @@ type readiness struct {
 }
 
 func serviceReadiness(s *model.Service) (r readiness) {
-	ready := map[string]bool{}
+	readyByPod := map[string]bool{}
 	for b := range s.AllBackends() {
 		owner := cmp.Or(b.Pod, b.Addr.Addr().String())
-		if b.Ready && !ready[owner] {
+		if b.Ready && !readyByPod[owner] {
 			r.ready++
 		}
-		ready[owner] = ready[owner] || b.Ready
+		readyByPod[owner] = readyByPod[owner] || b.Ready
 	}
 
-	r.total = len(ready)
+	r.total = len(readyByPod)
 	for _, p := range s.Ports {
 		backends := slices.Collect(s.ReachableBackends(p.Name, p.Protocol))
 		if slices.ContainsFunc(backends, func(b *model.Backend) bool { return b.Ready && b.Addr.Port() != 0 }) {

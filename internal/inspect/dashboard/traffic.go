@@ -168,11 +168,11 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		clients: sync.OnceValue(func() *clientIndex { // a cluster without flows needs no pods
 			var pods []model.Pod
 			pods, podsErr = r.Pods(ctx)
-			d := newClientIndex(r.Source.Current(), pods, r.previousClients)
+			index := newClientIndex(r.Source.Current(), pods, r.previousClients)
 			if !r.isRemote() {
-				d.addProxies()
+				index.addProxies()
 			}
-			return d
+			return index
 		}),
 	}
 
@@ -192,11 +192,11 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	result := traffic{listedAt: time.Now(), observed: r.observed}
 	r.mergeLinks(counter, result.listedAt)
 	if len(r.links) > 0 {
-		d := counter.clients()
-		result.workloads = d.workloads
-		r.previousClients = d.used
+		index := counter.clients()
+		result.workloads = index.workloads
+		r.previousClients = index.used
 		for _, l := range r.links {
-			l.origin = d.liveOrigin(client{workload: l.from, origin: l.origin})
+			l.origin = index.liveOrigin(client{workload: l.from, origin: l.origin})
 		}
 
 		r.recheckDenials(ctx, result.listedAt)
@@ -295,10 +295,10 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		addr = f.Backend
 	} else if f.State == "syn sent" && f.Event == "" {
 		// A handshake counts as unanswered only if the previous listing had it too.
-		a := handshakeKey{f.Client, f.Frontend}
-		unanswered = c.pendingHandshakes[a]
+		handshake := handshakeKey{f.Client, f.Frontend}
+		unanswered = c.pendingHandshakes[handshake]
 		if len(c.handshakes) < maxPending {
-			c.handshakes[a] = true
+			c.handshakes[handshake] = true
 		}
 	}
 
@@ -341,10 +341,10 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 // denialTarget returns the destination of a denied connection. A denial has only the address after DNAT, so the Service
 // is looked up by its backend.
 func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
-	d := c.clients()
+	index := c.clients()
 	if c.linksByBackend == nil {
 		c.linksByBackend = map[backendPort]linkKey{}
-		for s := range d.snapshot.Services() {
+		for s := range index.snapshot.Services() {
 			for _, p := range s.Ports {
 				for b := range s.Backends(p.Name, p.Protocol) {
 					backend := backendPort{b.Addr, p.Protocol.String()}
@@ -360,7 +360,7 @@ func (c *linkCounter) denialTarget(f flows.Flow) linkKey {
 		return key
 	}
 
-	target := d.clientAt(f.Backend.Addr(), f.BackendPod)
+	target := index.clientAt(f.Backend.Addr(), f.BackendPod)
 	return linkKey{to: target.workload, port: f.Backend.Port(), protocol: f.Protocol}
 }
 

@@ -21,7 +21,7 @@ type layout struct {
 	balancersRequired  bool              // a load balancer without an address is a failure
 	ingressClass       string
 	ingressAddresses   []string
-	fresh              bool // waitForPods has just run at startup, so Probe can skip it
+	podsJustChecked    bool // waitForPods has just run at startup, so Probe can skip it
 }
 
 // testNode is a node under test and its three probe pods. Each pod is the only endpoint of some Services.

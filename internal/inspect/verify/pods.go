@@ -132,7 +132,7 @@ const (
 func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 	starting := phase == duringStartup
 	start := time.Now()
-	var failedExecs int
+	var networkReads int
 	for {
 		waiting, err := s.readPods(ctx, phase, time.Since(start))
 		if err != nil {
@@ -140,10 +140,10 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 		}
 		if waiting == nil {
 			waiting = s.readNetworks(ctx)
-			failedExecs++
+			networkReads++
 		}
-		if waiting == nil || time.Since(start) > podStartTimeout || (starting && failedExecs == 3) {
-			s.layout.fresh = starting
+		if waiting == nil || time.Since(start) > podStartTimeout || (starting && networkReads == 3) {
+			s.layout.podsJustChecked = starting
 			return waiting
 		}
 

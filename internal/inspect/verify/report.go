@@ -107,13 +107,13 @@ func Compare(before, after Report) (differences []Difference) {
 		afterByName[[2]string{r.From, r.To}] = r
 	}
 
-	for _, b := range before.Results {
-		a, ok := afterByName[[2]string{b.From, b.To}]
+	for _, earlier := range before.Results {
+		current, ok := afterByName[[2]string{earlier.From, earlier.To}]
 		if !ok {
-			a = Result{From: b.From, To: b.To, Verdict: Skipped}
+			current = Result{From: earlier.From, To: earlier.To, Verdict: Skipped}
 		}
-		if b.Verdict != Skipped && a.OutcomeText() != b.OutcomeText() {
-			differences = append(differences, Difference{Before: b, After: a})
+		if earlier.Verdict != Skipped && current.OutcomeText() != earlier.OutcomeText() {
+			differences = append(differences, Difference{Before: earlier, After: current})
 		}
 	}
 	return differences

@@ -313,14 +313,14 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 	start := time.Now()
 	logged := false
 	for {
-		balancers, ingress, err := s.readAddresses(ctx)
+		balancersAssigned, ingressAssigned, err := s.readAddresses(ctx)
 		if err != nil {
 			return err
 		}
 
 		waited := time.Since(start)
-		balancersDone := balancers || waited > limit
-		ingressDone := ingress || waited > requiredAddressTimeout
+		balancersDone := balancersAssigned || waited > limit
+		ingressDone := ingressAssigned || waited > requiredAddressTimeout
 		if balancersDone && ingressDone {
 			return nil
 		}
@@ -328,7 +328,7 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 		if waited > 2*time.Second && !logged {
 			logged = true
 			pending := "a load balancer"
-			if balancers {
+			if balancersAssigned {
 				pending = "the Ingress"
 			}
 			s.logf("waiting for the address of %s", pending)
@@ -341,9 +341,9 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 
 // readAddresses reads the status addresses of the real load balancers and the Ingress, and reports whether each has
 // been assigned.
-func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, err error) {
+func (s *Session) readAddresses(ctx context.Context) (balancersAssigned, ingressAssigned bool, err error) {
 	l := &s.layout
-	balancers = true
+	balancersAssigned = true
 	for _, name := range []string{balancerService, localBalancerService, dsrService} {
 		if l.services[name] == nil {
 			continue
@@ -353,11 +353,11 @@ func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, e
 			return false, false, fmt.Errorf("read the Service %s: %w", name, err)
 		}
 		l.services[name] = svc
-		balancers = balancers && len(svc.Status.LoadBalancer.Ingress) > 0
+		balancersAssigned = balancersAssigned && len(svc.Status.LoadBalancer.Ingress) > 0
 	}
 
 	if l.ingressClass == "" {
-		return balancers, true, nil
+		return balancersAssigned, true, nil
 	}
 
 	object, err := s.api.NetworkingV1().Ingresses(l.namespace).Get(ctx, ingressName, metav1.GetOptions{})
@@ -369,5 +369,5 @@ func (s *Session) readAddresses(ctx context.Context) (balancers, ingress bool, e
 	for _, a := range object.Status.LoadBalancer.Ingress {
 		l.ingressAddresses = append(l.ingressAddresses, cmp.Or(a.IP, a.Hostname))
 	}
-	return balancers, len(l.ingressAddresses) > 0, nil
+	return balancersAssigned, len(l.ingressAddresses) > 0, nil
 }

@@ -120,13 +120,13 @@ func (s *Session) Namespace() string { return s.namespace.name }
 
 // Probe runs all probes. It first waits for pods that are restarting.
 func (s *Session) Probe(ctx context.Context) (Report, error) {
-	if !s.layout.fresh {
+	if !s.layout.podsJustChecked {
 		if err := s.waitForPods(ctx, afterStartup); err != nil {
 			return Report{}, err
 		}
 	}
 
-	s.layout.fresh = false
+	s.layout.podsJustChecked = false
 	before := s.layout.podAddressFingerprint()
 	r := s.probeOnce(ctx)
 	if r.OK() || ctx.Err() != nil {

@@ -72,7 +72,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	startWatch := sync.OnceFunc(func() { watching.Go(func() { p.state.watch(ctx, p.cfg) }) })
 	var retryDelay time.Duration
 	var last writeAttempt
-	var waited, warned bool
+	var staggered, warned bool
 	for {
 		m := p.membership.Load()
 		now := time.Now()
@@ -80,16 +80,16 @@ func (p *Publisher) Run(ctx context.Context) error {
 			startWatch()
 		}
 
-		lease, since := p.state.get()
-		wanted := p.desiredNodes(m, since, now)
+		lease, listedSince := p.state.get()
+		wanted := p.desiredNodes(m, listedSince, now)
 		changed := p.state.changed
-		timer := nextAgeTimer(since, now, objectionDelay, entryTTL)
+		timer := nextAgeTimer(listedSince, now, objectionDelay, entryTTL)
 		switch {
-		case since == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(since))):
-			waited = false
+		case listedSince == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(listedSince))):
+			staggered = false
 			retryDelay = 0
-		case !waited:
-			waited = true
+		case !staggered:
+			staggered = true
 			changed = nil
 			timer = time.After(p.staggerDelay(m))
 		case lease == last.baseLease && slices.Equal(wanted, last.nodes) && now.Before(last.repeatAt):
@@ -116,14 +116,14 @@ func (p *Publisher) Run(ctx context.Context) error {
 }
 
 // desiredNodes returns the nodes that the Lease should list, sorted.
-func (p *Publisher) desiredNodes(m *heartbeat.Membership, since map[string]time.Time, now time.Time) (nodes []string) {
+func (p *Publisher) desiredNodes(m *heartbeat.Membership, listedSince map[string]time.Time, now time.Time) (nodes []string) {
 	states := map[string]model.PeerState{}
 	for _, peer := range m.Peers {
 		states[peer.NodeName] = peer.State
 	}
 
 	maps.DeleteFunc(p.reported, func(node string, _ bool) bool { return states[node] != model.PeerDead })
-	for node, listedAt := range since {
+	for node, listedAt := range listedSince {
 		state, known := states[node]
 		if state == model.PeerDead {
 			p.reported[node] = true

@@ -213,7 +213,7 @@ func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.TargetPort ==
 func (sr *serviceReconciler) writeService(
 	ctx context.Context, s *model.Snapshot, g *model.Gateway, state *serviceState,
 ) error {
-	var shaped *corev1.Service
+	var desired *corev1.Service
 	initial := sr.initialService(s, g)
 	sent, err := sr.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
 		if metav1.GetControllerOfNoCopy(svc) == nil && hasGatewayLabels(g, svc.Labels) {
@@ -236,15 +236,15 @@ func (sr *serviceReconciler) writeService(
 			return false
 		}
 
-		shaped = svc
+		desired = svc
 		return true
 	})
 	if sent {
 		state.writtenAt = time.Now()
 	}
 
-	if err == nil && shaped != nil {
-		sr.recordTargets(state, targetPortsByName(&source.ConvertService(shaped).Service))
+	if err == nil && desired != nil {
+		sr.recordTargets(state, targetPortsByName(&source.ConvertService(desired).Service))
 	}
 	return err
 }

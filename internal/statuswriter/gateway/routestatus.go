@@ -33,7 +33,7 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 		return nil
 	}
 
-	e := parentStatuses{
+	statuses := parentStatuses{
 		ObjectMeta: route.ObjectMeta,
 		isDelegated: func(parent model.ParentRef) bool {
 			if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
@@ -44,11 +44,11 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 	}
 
 	for _, p := range route.Parents {
-		if p.Served && e.indexOf(p.Ref) < 0 { // a parent may be named with and without its namespace
-			e.want = append(e.want, model.ReportedParent{Ref: p.Ref, Conditions: p.Conditions})
+		if p.Served && statuses.indexOf(p.Ref) < 0 { // a parent may be named with and without its namespace
+			statuses.want = append(statuses.want, model.ReportedParent{Ref: p.Ref, Conditions: p.Conditions})
 		}
 	}
-	return w.writeParentStatuses(ctx, api, e)
+	return w.writeParentStatuses(ctx, api, statuses)
 }
 
 func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
@@ -57,32 +57,32 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 		return nil
 	}
 
-	e := parentStatuses{
+	statuses := parentStatuses{
 		ObjectMeta:  policy.ObjectMeta,
 		isDelegated: func(parent model.ParentRef) bool { return api.Gateway(parent.ObjectName).IsDelegated() },
 	}
 
 	for _, n := range policy.Ancestors {
-		e.want = append(e.want, model.ReportedParent{
+		statuses.want = append(statuses.want, model.ReportedParent{
 			Conditions: policy.Conditions,
 			Ref:        model.ParentRef{Group: model.GatewayGroup, ObjectRef: gatewayRef(n)},
 		})
 	}
-	return w.writeParentStatuses(ctx, api, e)
+	return w.writeParentStatuses(ctx, api, statuses)
 }
 
 // writeParentStatuses patches the status of a route or policy, unless it is up to date.
-func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI, e parentStatuses) error {
-	if have, _ := api.Reported.Get(e.Ref); have == nil || e.isUpToDate(have.Parents) {
+func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI, statuses parentStatuses) error {
+	if have, _ := api.Reported.Get(statuses.Ref); have == nil || statuses.isUpToDate(have.Parents) {
 		return nil
 	}
 
-	return w.bulkQueue.patchStatus(ctx, api, e.ObjectMeta, func(status *apiStatus) (err error) {
+	return w.bulkQueue.patchStatus(ctx, api, statuses.ObjectMeta, func(status *apiStatus) (err error) {
 		list := &status.Parents
-		if e.Ref.Kind == model.KindBackendTLSPolicy {
+		if statuses.Ref.Kind == model.KindBackendTLSPolicy {
 			list = &status.Ancestors
 		}
-		*list, err = e.merge(*list)
+		*list, err = statuses.merge(*list)
 		return err
 	})
 }
@@ -136,9 +136,9 @@ type apiParent struct {
 func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 	merged := clearedList(have)
 	found := make([]bool, len(ps.want))
-	for _, text := range have {
+	for _, rawEntry := range have {
 		var entry apiEntry
-		if err := json.Unmarshal(text, &entry); err != nil {
+		if err := json.Unmarshal(rawEntry, &entry); err != nil {
 			return nil, fmt.Errorf("decode the status: %w", err)
 		}
 
@@ -160,10 +160,10 @@ func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, erro
 			found[i] = true
 			merged := mergeConditions(entry.Conditions, ps.want[i].Conditions, ps.Generation)
 			if !reflect.DeepEqual(merged, entry.Conditions) {
-				text = ps.encodeEntry(parent, merged)
+				rawEntry = ps.encodeEntry(parent, merged)
 			}
 		}
-		merged = append(merged, text)
+		merged = append(merged, rawEntry)
 	}
 
 	for i, p := range ps.want {

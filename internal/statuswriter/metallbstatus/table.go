@@ -197,14 +197,14 @@ func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *an
 	service model.ServiceName) error {
 	announcements := kw.announcementsOf(s.Service(service), plan)
 	wanted := maps.Collect(kw.announcingNodes(s, announcements))
-	for _, w := range slices.Clone(kw.objectsByService[service]) {
-		if _, keep := wanted[w.node]; keep {
+	for _, known := range slices.Clone(kw.objectsByService[service]) {
+		if _, keep := wanted[known.node]; keep {
 			continue
 		}
-		if err := kw.writeIfAllowed(ctx, func() error { return kw.delete(ctx, kw.objectName(service, w.node)) }); err != nil {
+		if err := kw.writeIfAllowed(ctx, func() error { return kw.delete(ctx, kw.objectName(service, known.node)) }); err != nil {
 			return err
 		}
-		kw.forgetObject(service, w.node)
+		kw.forgetObject(service, known.node)
 	}
 
 	for node, details := range wanted {
@@ -235,14 +235,14 @@ func (kw *kindWriter) createOrUpdate(
 	}
 
 	err := kw.setStatus(ctx, o)
-	w := &kw.objectsByService[service][kw.indexOfNode(service, node)]
+	known := &kw.objectsByService[service][kw.indexOfNode(service, node)]
 	switch {
 	case apierrors.IsNotFound(err): // somebody has deleted it
 		kw.forgetObject(service, node)
 	case err != nil:
-		w.details = 0
+		known.details = 0
 	default:
-		w.details = digestOf(details)
+		known.details = digestOf(details)
 	}
 	return err
 }

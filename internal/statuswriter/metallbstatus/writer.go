@@ -67,8 +67,8 @@ func (w *Writer) Run(ctx context.Context) error {
 		}
 
 		slices.Reverse(kinds) // alternate the order, because the kinds share the rate limit
-		for _, t := range kinds {
-			t.relistIfDue(ctx, s)
+		for _, kind := range kinds {
+			kind.relistIfDue(ctx, s)
 		}
 		w.updatePlan(s)
 		return min(kinds[0].processQueue(ctx, s, w.plan), kinds[1].processQueue(ctx, s, w.plan))

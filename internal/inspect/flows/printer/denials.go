@@ -84,15 +84,15 @@ func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 		missed := slices.DeleteFunc(slices.Clone(incomplete), func(node string) bool {
 			return slices.Contains(wasIncomplete, node)
 		})
-		fresh := slices.DeleteFunc(slices.Clone(denials), func(d netpol.Denial) bool {
+		changed := slices.DeleteFunc(slices.Clone(denials), func(d netpol.Denial) bool {
 			return packetsBefore[keyOf(d)] == d.Packets
 		})
-		for _, d := range fresh[min(len(fresh), maxDenialsPerPoll):] {
+		for _, d := range changed[min(len(changed), maxDenialsPerPoll):] {
 			missed = append(missed, d.Node)
 		}
 
-		fresh = fresh[:min(len(fresh), maxDenialsPerPoll)]
-		if err := p.printDenials("new", fresh, slices.Compact(missed)); err != nil {
+		changed = changed[:min(len(changed), maxDenialsPerPoll)]
+		if err := p.printDenials("new", changed, slices.Compact(missed)); err != nil {
 			return
 		}
 	}
