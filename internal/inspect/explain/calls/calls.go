@@ -78,43 +78,43 @@ func settingKeyOf(c *check.Call) settingKey {
 // their ConfigMap once. If NetworkPolicies block only some workloads, these probably do not use the setting, so they
 // only get a note.
 func reportSetting(calls []tracedCall, report *check.Report) {
-	anyDelivered := slices.ContainsFunc(calls, func(o tracedCall) bool { return o.Verdict == explain.Delivered })
+	anyDelivered := slices.ContainsFunc(calls, func(call tracedCall) bool { return call.Verdict == explain.Delivered })
 	first := calls[0].finding
-	shared := len(calls) > 1 && !slices.ContainsFunc(calls, func(o tracedCall) bool { return o.finding != first })
+	allFailAlike := len(calls) > 1 && !slices.ContainsFunc(calls, func(call tracedCall) bool { return call.finding != first })
 
-	for _, o := range calls {
-		if o.finding.Code == "" {
+	for _, call := range calls {
+		if call.finding.Code == "" {
 			continue
 		}
 
 		entry := check.Entry{
 			Severity:  check.Doubtful,
-			Code:      o.finding.Code,
-			Kind:      o.Kind,
-			Namespace: o.Namespace,
-			Name:      o.Name,
-			Field:     o.SettingRef.Field,
-			Setting:   o.Setting,
-			Advice:    o.advice,
-			Cause:     o.finding.Cause,
-			Call:      o.Call,
-			Reason: fmt.Sprintf("%s%s names %s: %s", o.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", o.ConfigMap), o.To,
-				o.finding.Text),
+			Code:      call.finding.Code,
+			Kind:      call.Kind,
+			Namespace: call.Namespace,
+			Name:      call.Name,
+			Field:     call.SettingRef.Field,
+			Setting:   call.Setting,
+			Advice:    call.advice,
+			Cause:     call.finding.Cause,
+			Call:      call.Call,
+			Reason: fmt.Sprintf("%s%s names %s: %s", call.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", call.ConfigMap), call.To,
+				call.finding.Text),
 		}
-		if shared {
+		if allFailAlike {
 			entry.Kind = "ConfigMap"
-			entry.Name = o.ConfigMap
-			entry.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", o.Setting, len(calls), o.To, o.finding.Text)
+			entry.Name = call.ConfigMap
+			entry.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", call.Setting, len(calls), call.To, call.finding.Text)
 		}
 
-		if !o.isSuspicious || (anyDelivered && entry.Code == model.PolicyBlocks) {
+		if !call.isSuspicious || (anyDelivered && entry.Code == model.PolicyBlocks) {
 			entry.Severity = check.Note
 			report.Notes = append(report.Notes, entry)
 		} else {
 			report.Findings = append(report.Findings, entry)
 		}
 
-		if shared {
+		if allFailAlike {
 			return
 		}
 	}

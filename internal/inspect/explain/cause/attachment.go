@@ -187,11 +187,11 @@ func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listene
 // DiagnoseBackendPolicy explains why a BackendTLSPolicy is not accepted, or which of its references is unresolved. The
 // reason is empty if the policy is valid.
 func (cs Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
-	c, refused := FindFalseCondition(p.Conditions, model.Accepted, 0)
+	c, isFalse := FindFalseCondition(p.Conditions, model.Accepted, 0)
 	reason, field = "is not accepted", "spec.validation"
-	if !refused {
-		c, refused = FindFalseCondition(p.Conditions, model.ResolvedRefs, 0)
-		if !refused {
+	if !isFalse {
+		c, isFalse = FindFalseCondition(p.Conditions, model.ResolvedRefs, 0)
+		if !isFalse {
 			return "", "", nil
 		}
 		reason = "has an unresolved reference"

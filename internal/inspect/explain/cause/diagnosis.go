@@ -318,15 +318,15 @@ func describeNearMisses(selector string, pods []model.Pod) []string {
 		}
 	}
 
-	kinds := slices.SortedFunc(maps.Keys(counts),
+	mostCommonFirst := slices.SortedFunc(maps.Keys(counts),
 		func(a, b string) int { return cmp.Or(counts[b]-counts[a], strings.Compare(a, b)) })
 	var near []string
-	for _, k := range kinds[:min(len(kinds), 3)] {
+	for _, label := range mostCommonFirst[:min(len(mostCommonFirst), 3)] {
 		verb := "have"
-		if counts[k] == 1 {
+		if counts[label] == 1 {
 			verb = "has"
 		}
-		near = append(near, fmt.Sprintf("%s %s %s", plural.Count(counts[k], "pod"), verb, k))
+		near = append(near, fmt.Sprintf("%s %s %s", plural.Count(counts[label], "pod"), verb, label))
 	}
 	return near
 }
@@ -346,19 +346,19 @@ func nearMissLabel(requirements []string, labels map[string]string) string {
 		missed = requirement
 	}
 
-	k, v, _ := strings.Cut(missed, "=")
-	if have, ok := labels[k]; ok && (len(requirements) > 1 || typo.IsSimilar(have, v)) {
-		return k + "=" + have
+	missedKey, missedValue, _ := strings.Cut(missed, "=")
+	if have, ok := labels[missedKey]; ok && (len(requirements) > 1 || typo.IsSimilar(have, missedValue)) {
+		return missedKey + "=" + have
 	}
 
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
-		if labels[other] == v || (typo.IsSimilar(other, k) && typo.IsSimilar(labels[other], v)) {
+		if labels[other] == missedValue || (typo.IsSimilar(other, missedKey) && typo.IsSimilar(labels[other], missedValue)) {
 			return other + "=" + labels[other]
 		}
 	}
 
 	if len(requirements) > 1 {
-		return "no label " + k
+		return "no label " + missedKey
 	}
 	return ""
 }

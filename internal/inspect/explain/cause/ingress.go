@@ -40,8 +40,8 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 	}
 
 	advice = in.Workloads.Warnings("Ingress", ing.Name)
-	names := strings.Join(slices.Sorted(maps.Keys(in.IngressClasses)), " or ")
-	class, exists := in.IngressClasses[ing.Class]
+	classNames := strings.Join(slices.Sorted(maps.Keys(in.IngressClasses)), " or ")
+	class, classExists := in.IngressClasses[ing.Class]
 	hasDefaultClass := false
 	for _, c := range in.IngressClasses {
 		hasDefaultClass = hasDefaultClass || c.Default
@@ -49,17 +49,17 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 
 	switch {
 	// The warnings may come from minato, which also warns about classes that do not exist.
-	case in.IngressClasses == nil || (len(advice) > 0 && (exists || in.ProxyService.Name == "")):
+	case in.IngressClasses == nil || (len(advice) > 0 && (classExists || in.ProxyService.Name == "")):
 		return "no controller has given it an address", advice, false
 	case len(in.IngressClasses) == 0:
 		return "the cluster has no IngressClass, and no controller has given it an address",
 			[]string{"install an Ingress controller: Kubernetes has none of its own"}, true
 	case ing.Class == "" && !hasDefaultClass:
 		return "it has no class, no IngressClass is the default, and no controller has given it an address",
-			[]string{"set spec.ingressClassName to " + names}, true
-	case ing.Class != "" && !exists:
+			[]string{"set spec.ingressClassName to " + classNames}, true
+	case ing.Class != "" && !classExists:
 		return fmt.Sprintf("there is no IngressClass %q, and no controller has given it an address", ing.Class),
-			[]string{"set spec.ingressClassName to " + names}, true
+			[]string{"set spec.ingressClassName to " + classNames}, true
 	}
 
 	return "no controller has given it an address", []string{fmt.Sprintf("check that the controller %s runs, and that "+

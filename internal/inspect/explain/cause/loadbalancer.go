@@ -123,7 +123,7 @@ const assumedLANPrefixBits = 24
 // diagnoseUnannounced explains why no node announces an address.
 func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
-	reasons := model.Strings(a.SkippedNodes())
+	skippedNodes := model.Strings(a.SkippedNodes())
 	l := lb.Snapshot.LoadBalancing
 	switch pool := l.PoolByAddr(a.Addr); {
 	case a.Reason == announce.NoAdvertisement && pool.IsBGPOnly():
@@ -148,7 +148,7 @@ func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announ
 			"`minato show announcements` shows which node announces each address, and why the others do not")
 	}
 
-	details := strings.Join(reasons[:min(len(reasons), explain.MaxAddrs)], "; ")
+	details := strings.Join(skippedNodes[:min(len(skippedNodes), explain.MaxAddrs)], "; ")
 	reason = fmt.Sprintf("%s: %s", lb.UnannouncedPrefix(a), cmp.Or(details, a.Reason.String()))
 	return reason, advice, true
 }

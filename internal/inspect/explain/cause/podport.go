@@ -251,16 +251,16 @@ const loopbackOnlyFix = "let the program listen at all addresses (0.0.0.0 or ::)
 
 // Advice says what to change in the Service or the pods.
 func (pc *PortCheck) Advice() string {
-	ports := pc.FirstSuspect.sortedAlternativePorts()
-	port := "the port at which the program listens"
-	if len(ports) == 1 && ports[0] != pc.Port {
-		port = fmt.Sprint(ports[0])
+	alternativePorts := pc.FirstSuspect.sortedAlternativePorts()
+	suggestedPort := "the port at which the program listens"
+	if len(alternativePorts) == 1 && alternativePorts[0] != pc.Port {
+		suggestedPort = fmt.Sprint(alternativePorts[0])
 	}
 
-	for _, other := range ports { // a client of a headless Service often uses the Service's port
+	for _, other := range alternativePorts { // a client of a headless Service often uses the Service's port
 		isRequestedPort := func(p model.Port) bool { return p.Port == pc.Port }
 		if pc.Service == nil && slices.ContainsFunc(servicePortsForTarget(pc.RequestedService, other), isRequestedPort) {
-			port = fmt.Sprint(other, ", the targetPort")
+			suggestedPort = fmt.Sprint(other, ", the targetPort")
 		}
 	}
 
@@ -278,20 +278,20 @@ func (pc *PortCheck) Advice() string {
 			"to the selector",
 			pc.Service.Selector, cmp.Or(p.Owner, "pod "+p.Name))
 	case pc.alternativeServicePort != "":
-		return fmt.Sprintf("turn on port %d in the program's settings; or, if its port %s is meant, use %s", pc.Port, port,
+		return fmt.Sprintf("turn on port %d in the program's settings; or, if its port %s is meant, use %s", pc.Port, suggestedPort,
 			pc.alternativeServicePort)
-	case slices.Contains(ports, pc.Port):
+	case slices.Contains(alternativePorts, pc.Port):
 		return "use the same protocol as the program, for the connection and in the Service"
 	case pc.Service != nil && refusesDeclaredPort:
 		return fmt.Sprintf("set targetPort of Service %s to %s; or, since the pod declares port %d, check its image and "+
-			"the program's settings", pc.Service.Name, port, pc.Port)
+			"the program's settings", pc.Service.Name, suggestedPort, pc.Port)
 	case pc.Service != nil:
-		return fmt.Sprintf("set targetPort of Service %s to %s", pc.Service.Name, port)
+		return fmt.Sprintf("set targetPort of Service %s to %s", pc.Service.Name, suggestedPort)
 	case refusesDeclaredPort:
 		return fmt.Sprintf("the pod declares port %d, so turn that on in the program's settings; or connect to %s", pc.Port,
-			port)
+			suggestedPort)
 	}
-	return fmt.Sprintf("change the port of the connection to %s; only the address of a Service translates ports", port)
+	return fmt.Sprintf("change the port of the connection to %s; only the address of a Service translates ports", suggestedPort)
 }
 
 // PodLookup returns a function that finds pods by "namespace/name". The pods of Service s are fetched in one request;

@@ -135,8 +135,8 @@ func hintsFromAppProtocol(ports []model.Port) (hints []protocolHint) {
 func hintsFromConvention(ports []model.Port, p *model.Pod, port uint16) (hints []protocolHint) {
 	numbers := map[uint16]explain.AppProtocol{80: explain.PlainHTTP, 443: explain.TLS, 8443: explain.TLS}
 	names := map[string]explain.AppProtocol{"http": explain.PlainHTTP, "https": explain.TLS}
-	if w := numbers[port]; w != "" {
-		return []protocolHint{{protocol: w, evidence: "by its number"}}
+	if protocol := numbers[port]; protocol != "" {
+		return []protocolHint{{protocol: protocol, evidence: "by its number"}}
 	}
 
 	if p != nil {
@@ -147,9 +147,9 @@ func hintsFromConvention(ports []model.Port, p *model.Pod, port uint16) (hints [
 	}
 
 	for _, p := range ports {
-		if w := cmp.Or(names[p.Name], numbers[p.Port]); w != "" {
+		if protocol := cmp.Or(names[p.Name], numbers[p.Port]); protocol != "" {
 			hints = append(hints, protocolHint{
-				protocol: w,
+				protocol: protocol,
 				evidence: "the Service's port is " + explain.FormatContainerPorts([]model.Port{p}),
 			})
 		}

@@ -93,7 +93,7 @@ func (cs Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, adv
 	}
 
 	conditions := cs.ReportedStatus(g.Ref).Conditions
-	if c, refused := FindFalseCondition(conditions, model.Accepted, g.Generation); refused {
+	if c, isFalse := FindFalseCondition(conditions, model.Accepted, g.Generation); isFalse {
 		// Some controllers report ListenersNotValid for a single invalid listener, but still serve the others.
 		reason = fmt.Sprintf("the controller of %s reports %s", g.Ref, FormatCondition(c, 0))
 		return reason, nil, c.Reason != "ListenersNotValid"
@@ -103,7 +103,7 @@ func (cs Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, adv
 		advice = []string{fmt.Sprintf("check that the controller %s runs", cmp.Or(g.Controller, "of class "+g.Class))}
 		return fmt.Sprintf("no controller has accepted %s", g.Ref), advice, false
 	}
-	if c, refused := FindFalseCondition(conditions, model.Programmed, g.Generation); refused {
+	if c, isFalse := FindFalseCondition(conditions, model.Programmed, g.Generation); isFalse {
 		return fmt.Sprintf("the controller of %s reports %s", g.Ref, FormatCondition(c, 0)), nil, false
 	}
 	return "", nil, false
@@ -117,7 +117,7 @@ func (cs Conditions) DiagnoseRouteStatus(r *model.Route, p model.RouteParent) (r
 
 	conditions := cs.ParentConditions(r, p)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
-		if c, refused := FindFalseCondition(conditions, kind, r.Generation); refused {
+		if c, isFalse := FindFalseCondition(conditions, kind, r.Generation); isFalse {
 			return "its controller reports " + FormatCondition(c, 0), kind == model.Accepted
 		}
 	}

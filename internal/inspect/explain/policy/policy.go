@@ -85,25 +85,25 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 
 // checkDNS checks the flows to the cluster's DNS. Resolvers retry, so one server that is reachable over UDP is enough.
 func (p *policyCheck) checkDNS(client flowPeer) {
-	udp := p.evaluateDNSFlows(client, model.UDP)
-	denials := slices.DeleteFunc(slices.Clone(udp), func(d *denial) bool { return d == nil })
-	tcp := slices.DeleteFunc(p.evaluateDNSFlows(client, model.TCP), func(d *denial) bool { return d == nil })
+	udpFlows := p.evaluateDNSFlows(client, model.UDP)
+	udpDenials := slices.DeleteFunc(slices.Clone(udpFlows), func(d *denial) bool { return d == nil })
+	tcpDenials := slices.DeleteFunc(p.evaluateDNSFlows(client, model.TCP), func(d *denial) bool { return d == nil })
 	switch {
-	case len(denials) == 0 && len(tcp) > 0:
-		p.result.Notef("%sDNS answers that are too large for UDP may fail: %s", p.hypotheticalPrefix(), tcp[0].reason)
+	case len(udpDenials) == 0 && len(tcpDenials) > 0:
+		p.result.Notef("%sDNS answers that are too large for UDP may fail: %s", p.hypotheticalPrefix(), tcpDenials[0].reason)
 		return
-	case len(denials) == 0:
+	case len(udpDenials) == 0:
 		return
-	case len(denials) < len(udp):
-		p.result.Notef("%ssome DNS queries have to be repeated: %s", p.hypotheticalPrefix(), denials[0].reason)
+	case len(udpDenials) < len(udpFlows):
+		p.result.Notef("%ssome DNS queries have to be repeated: %s", p.hypotheticalPrefix(), udpDenials[0].reason)
 	default:
 		if p.PoliciesEnforced && p.result.Verdict != explain.Delivered {
 			p.result.Notef("with DNS, the verdict would be %s", p.result.Headline())
 		}
-		denials[0].mistake.Code = model.PolicyBlocksDNS
-		p.blockConnection(explain.NoSuchName, "the client cannot reach the cluster's DNS: "+denials[0].reason, denials[0])
+		udpDenials[0].mistake.Code = model.PolicyBlocksDNS
+		p.blockConnection(explain.NoSuchName, "the client cannot reach the cluster's DNS: "+udpDenials[0].reason, udpDenials[0])
 	}
-	p.suggestFixes(append(denials, tcp...))
+	p.suggestFixes(append(udpDenials, tcpDenials...))
 }
 
 // evaluateDNSFlows evaluates the flow to each server of the cluster's DNS. An entry is nil if that flow is not denied.
@@ -318,8 +318,8 @@ func (p *policyCheck) suggestFixes(denials []*denial) {
 	}
 
 	for _, d := range denials {
-		for _, j := range d.evaluations {
-			p.fix.addRules(d.flow, j)
+		for _, eval := range d.evaluations {
+			p.fix.addRules(d.flow, eval)
 		}
 		for _, hint := range d.hints {
 			if !slices.Contains(p.result.Notes, hint) {

@@ -44,7 +44,7 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 	}
 
 	e.preferPodsOf(s)
-	var pods []view
+	var backends []view
 	for b := range s.Backends(port.Name, port.Protocol) {
 		if b.Pod == "" || b.Addr.Port() == 0 {
 			return p
@@ -55,10 +55,10 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 		if v.to.Pod == nil || len(p.admitsAnyClient(v, v.port).Policies) == 0 {
 			return p
 		}
-		pods = append(pods, v)
+		backends = append(backends, v)
 	}
 
-	p.backends = pods
+	p.backends = backends
 	return p
 }
 
@@ -224,10 +224,10 @@ func (p ServicePort) DeniesAPIServer() Outage {
 		if hook.Port != p.port.Port {
 			continue
 		}
-		for i, api := range p.cluster.APIServerOrigins() {
-			if because := p.explainIfClientDenied(p.clientPeer(api)); because != "" {
+		for i, origin := range p.cluster.APIServerOrigins() {
+			if because := p.explainIfClientDenied(p.clientPeer(origin)); because != "" {
 				return newOutage(model.PolicyBlocksWebhook, i == 0 && !hook.Optional,
-					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.clientPeer(api).name, hook.Name,
+					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.clientPeer(origin).name, hook.Name,
 						p.targetPort(), because),
 					p.fixForWrongPort("allow the API server's address with an ipBlock, since no selector matches it; see "+
 						p.explainCommand(explain.FromAPIServer)))

@@ -65,7 +65,7 @@ func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	const unknown = netpol.Unknown
 	endpoint := p.Endpoint
 	entities := netpol.Entities{Cluster: netpol.Yes}
-	api := max(p.Entities.APIServer, netpol.FromBool(p.isAPIServer))
+	isAPIServer := max(p.Entities.APIServer, netpol.FromBool(p.isAPIServer))
 
 	switch {
 	case p.isAnyClient:
@@ -86,13 +86,13 @@ func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 		entities.Node = netpol.Yes
 		entities.Host = netpol.FromBool(p.node == other.node)
 		entities.RemoteNode = netpol.FromBool(p.node != other.node)
-		entities.APIServer = max(api, unknown) // a control plane node also counts as kube-apiserver
+		entities.APIServer = max(isAPIServer, unknown) // a control plane node also counts as kube-apiserver
 	case p.isNode():
 		entities.Node = netpol.Yes
 		entities.Host = unknown
 		entities.RemoteNode = unknown
-		entities.APIServer = max(api, unknown)
-	case api == netpol.Yes: // the API server may run on a node or outside the cluster
+		entities.APIServer = max(isAPIServer, unknown)
+	case isAPIServer == netpol.Yes: // the API server may run on a node or outside the cluster
 		entities.World = unknown
 		entities.Node = unknown
 		entities.Host = unknown

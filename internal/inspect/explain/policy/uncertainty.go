@@ -67,8 +67,8 @@ func (p *policyCheck) checkPathToUnknownProxy(client flowPeer) {
 		}
 	}
 
-	if guard := p.ThirdParty.EnvoyIngressPolicy; guard.Name != "" && p.isProxiedByCilium(p.result) {
-		names = append(names, guard.String())
+	if envoyPolicy := p.ThirdParty.EnvoyIngressPolicy; envoyPolicy.Name != "" && p.isProxiedByCilium(p.result) {
+		names = append(names, envoyPolicy.String())
 	}
 	if len(names) > 0 {
 		p.setUncertainty(p.probeAdvice(), "%s may block the connection from %s to %s",

@@ -88,31 +88,31 @@ func (t *trace) checkAccess(rule *table.Rule) {
 	needsLogin := access.Basic != nil || access.External != nil
 	sources := t.sourcesAtProxy()
 	denied := slices.DeleteFunc(slices.Clone(sources), func(s clientSource) bool { return !s.isDeniedBy(access) })
-	lists := "the denylist has " + explain.Join(access.Deny)
+	listsText := "the denylist has " + explain.Join(access.Deny)
 	if len(access.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(access.Deny, denied[0].Addr())) {
-		lists = "the allowlist admits only " + explain.Join(access.Allow)
+		listsText = "the allowlist admits only " + explain.Join(access.Allow)
 	}
 
 	finding := model.Finding{
 		Code: model.SourceDenied,
-		Text: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, lists),
+		Text: fmt.Sprintf("the source ranges of %s seem to keep the client out: %s", rule.Source, listsText),
 		Fix:  "allow that address in the annotations of " + rule.Source.String(),
 	}
 	if len(access.Allow)+len(access.Deny) == 0 {
-		lists = ""
+		listsText = ""
 	}
 
 	switch {
-	case needsLogin && access.SatisfyAny && lists != "":
-		r.Notef("%s; clients that this keeps out must log in", lists)
+	case needsLogin && access.SatisfyAny && listsText != "":
+		r.Notef("%s; clients that this keeps out must log in", listsText)
 		return
 	case needsLogin:
 		r.Notef("clients must log in")
 	}
 
 	if len(denied) == 0 {
-		if lists != "" {
-			r.Notef("%s", lists)
+		if listsText != "" {
+			r.Notef("%s", listsText)
 			if t.APIOnly || !sources[0].IsSingleIP() {
 				t.forbidden = finding.Fixf("allow the address that the proxy's log shows")
 			}
@@ -120,7 +120,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		return
 	}
 
-	finding.Text = fmt.Sprintf("the source ranges of %s do not let %s in: %s", rule.Source, denied[0], lists)
+	finding.Text = fmt.Sprintf("the source ranges of %s do not let %s in: %s", rule.Source, denied[0], listsText)
 	if why := denied[0].reason; why != explain.SourceUnchanged {
 		finding.Text += "; the proxy sees this address, since the client's is " + why
 		finding.Fix = "keep the client's address with externalTrafficPolicy: Local"

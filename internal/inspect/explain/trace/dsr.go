@@ -149,18 +149,18 @@ func (t *trace) suggestDSR() {
 		return
 	}
 
-	idle := "pods"
+	idleBackends := "pods"
 	how := "annotate Service " + svc.Name.String() + " with " + model.DSRAnnotation + "=true"
 	switch {
 	case svc.GatewayUID != "":
-		idle = "proxies"
+		idleBackends = "proxies"
 		how = "add " + model.DSRAnnotation + `: "true" to the Gateway's spec.infrastructure.annotations`
 	// the prefix also matches dedicated classes
 	case t.reachedProxyService == svc && strings.HasPrefix(svc.Name.Name, model.IngressService.Name):
-		idle = "proxies"
+		idleBackends = "proxies"
 		if t.APIOnly {
 			how = "set the Helm value ingress.service.directServerReturn=true"
 		}
 	}
-	r.Notef("to use the %s of the other nodes too, %s", idle, how)
+	r.Notef("to use the %s of the other nodes too, %s", idleBackends, how)
 }

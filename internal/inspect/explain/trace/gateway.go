@@ -55,8 +55,8 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 
 	// An invalid listener leaves the Gateway's Service without endpoints, so the listener is the real cause.
 	if t.result.Verdict != explain.Delivered && gt.listener != nil && !gt.listener.Valid && gt.conditions.IsManaged(g) {
-		why, advice, refused := gt.conditions.DiagnoseGatewayStatus(g)
-		if !refused {
+		why, advice, gatewayAtFault := gt.conditions.DiagnoseGatewayStatus(g)
+		if !gatewayAtFault {
 			why, advice = gt.conditions.DiagnoseListener(g, gt.listener)
 		}
 		t.result.SetVerdict(t.result.Verdict, model.ListenerInvalid, "%s", why)

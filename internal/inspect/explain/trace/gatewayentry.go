@@ -35,23 +35,23 @@ func (t *trace) startAtGateway() (done bool, err error) {
 		minMatch = cause.MatchAnyHost
 	}
 
-	candidates := gateways.ByHost(t.to, minMatch)
-	resolved := gateways.ByAddress(t.to.Host())
-	if len(resolved) == 0 && t.ResolveUpstream != nil && t.from.Kind == explain.FromLAN && len(candidates) > 0 {
+	byHost := gateways.ByHost(t.to, minMatch)
+	byAddress := gateways.ByAddress(t.to.Host())
+	if len(byAddress) == 0 && t.ResolveUpstream != nil && t.from.Kind == explain.FromLAN && len(byHost) > 0 {
 		addrs, _ := t.ResolveUpstream(t.to.Host()) // checkPathToGateway reports a name without an address
 		for _, addr := range addrs {
-			resolved = append(resolved, gateways.ByAddress(addr.String())...)
+			byAddress = append(byAddress, gateways.ByAddress(addr.String())...)
 		}
 	}
 
-	resolved = gateways.RankByMatch(resolved, t.to, cause.MatchNone)
+	byAddress = gateways.RankByMatch(byAddress, t.to, cause.MatchNone)
 	switch {
-	case len(resolved) > 0 && (gateways.MatchScore(resolved[0], t.to) >= cause.MatchRoute || !t.hasIngress(t.to)):
-		return true, t.enterGateway(resolved[0])
-	case t.hasIngress(t.to), t.needsClusterDNS(candidates):
+	case len(byAddress) > 0 && (gateways.MatchScore(byAddress[0], t.to) >= cause.MatchRoute || !t.hasIngress(t.to)):
+		return true, t.enterGateway(byAddress[0])
+	case t.hasIngress(t.to), t.needsClusterDNS(byHost):
 		return false, nil
-	case len(candidates) > 0 && candidates[0].Served:
-		return true, t.enterGateway(candidates[0])
+	case len(byHost) > 0 && byHost[0].Served:
+		return true, t.enterGateway(byHost[0])
 	}
 	return t.failIfRoutesOrphaned(), nil
 }

@@ -40,8 +40,8 @@ func (gt gatewayTrace) checkAccepted() bool {
 
 	conditions, generation := gt.conditions.ListenerConditions(gt.gateway, gt.listener)
 	for _, kind := range []string{model.Accepted, model.ResolvedRefs, model.Programmed} {
-		c, refused := cause.FindFalseCondition(conditions, kind, generation)
-		if !refused {
+		c, isFalse := cause.FindFalseCondition(conditions, kind, generation)
+		if !isFalse {
 			continue
 		}
 

@@ -29,32 +29,32 @@ func (t *trace) followHeadless(svc *model.Service) {
 
 	port := explain.ParsePort(t.to.Port)
 	portName := t.to.Port
-	ready := map[netip.Addr]*model.Backend{}
+	readyByAddr := map[netip.Addr]*model.Backend{}
 	isOnDeadNode := svc.DeadNodeFilter(nil, svc.AllBackends())
 	for b := range svc.AllBackends() {
 		addr := b.Addr.Addr()
-		old := ready[addr]
+		old := readyByAddr[addr]
 		preferred := old == nil || (old.PortName != portName && b.PortName == portName)
 		if b.Ready && !isOnDeadNode(b) && preferred {
-			ready[addr] = b
+			readyByAddr[addr] = b
 		}
 	}
 
 	listed := map[netip.Addr]bool{}
 	var total int
-	declared := false
+	anyHasPort := false
 	for b := range svc.AllBackends() {
 		addr := b.Addr.Addr()
-		declared = declared || b.Addr.Port() == port
+		anyHasPort = anyHasPort || b.Addr.Port() == port
 		if listed[addr] {
 			continue
 		}
 
 		listed[addr] = true
 		total++
-		if r := ready[addr]; r != nil {
+		if readyBackend := readyByAddr[addr]; readyBackend != nil {
 			if !t.BulkMode || len(t.result.Backends) < sampleSize {
-				t.addDirectBackend(netip.AddrPortFrom(addr, cmp.Or(port, r.Addr.Port())), r)
+				t.addDirectBackend(netip.AddrPortFrom(addr, cmp.Or(port, readyBackend.Addr.Port())), readyBackend)
 			}
 			continue
 		}
@@ -80,7 +80,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 		return
 	}
 
-	if port != 0 && !declared && len(svc.Ports) > 0 {
+	if port != 0 && !anyHasPort && len(svc.Ports) > 0 {
 		t.result.Notef("no endpoint has port %d: a headless Service does not translate ports, so clients must use the port "+
 			"of the pods", port)
 	}

@@ -214,7 +214,7 @@ func (pc *backendPortCheck) checkProtocol(
 	pods func(string) (model.Pod, bool),
 ) {
 	sendsPlainHTTP := hop == explain.Hop{Protocol: explain.PlainHTTP}
-	var first model.Finding
+	var firstMismatch model.Finding
 	for _, backend := range backends {
 		if backend.Verdict != explain.Delivered || backend.ForwardsToService {
 			continue
@@ -227,13 +227,13 @@ func (pc *backendPortCheck) checkProtocol(
 
 		pc.h2c = pc.h2c || (sendsPlainHTTP && cause.DeclaresH2C(svc, pod, backend.Addr.Port()))
 		finding, certain := cause.DiagnoseProtocol(hop, svc, pod, backend.Addr.Port())
-		first = cmp.Or(first, finding)
+		firstMismatch = cmp.Or(firstMismatch, finding)
 		affectsAll = affectsAll && certain
 	}
 
-	if first.Text != "" && affectsAll {
-		pc.result.FailRequest(explain.FaultProtocol, explain.ProtocolReason(first), first)
-	} else if first.Text != "" {
-		pc.result.AddDoubt(first)
+	if firstMismatch.Text != "" && affectsAll {
+		pc.result.FailRequest(explain.FaultProtocol, explain.ProtocolReason(firstMismatch), firstMismatch)
+	} else if firstMismatch.Text != "" {
+		pc.result.AddDoubt(firstMismatch)
 	}
 }

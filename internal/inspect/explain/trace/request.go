@@ -135,20 +135,20 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		}
 	}
 
-	end := last.result
+	lastResult := last.result
 	switch {
 	case last == t:
-	case end.Fails():
-		r.FailAfterRedirect(last.to.URL, *end)
+	case lastResult.Fails():
+		r.FailAfterRedirect(last.to.URL, *lastResult)
 	default:
-		r.Notef("after the redirect to %s: %s", last.to.URL, cmp.Or(end.Reason, end.ArrivalText()))
-		r.NotChecked.Add(end.NotChecked...)
-		if end.Doubt != "" && r.Doubt == "" {
-			r.Doubt = end.Doubt
-			r.Advice = append(r.Advice, end.Advice...)
-			r.SetDiagnosis(end.Diagnosis())
+		r.Notef("after the redirect to %s: %s", last.to.URL, cmp.Or(lastResult.Reason, lastResult.ArrivalText()))
+		r.NotChecked.Add(lastResult.NotChecked...)
+		if lastResult.Doubt != "" && r.Doubt == "" {
+			r.Doubt = lastResult.Doubt
+			r.Advice = append(r.Advice, lastResult.Advice...)
+			r.SetDiagnosis(lastResult.Diagnosis())
 		}
-		r.RecordUnknown(end.Unknown)
+		r.RecordUnknown(lastResult.Unknown)
 	}
 }
 

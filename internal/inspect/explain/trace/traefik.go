@@ -57,12 +57,12 @@ func (t *trace) followTraefik() bool {
 	candidates := t.Traefik().Candidates(u)
 	hostRoutes := t.Traefik().RoutesByHost(host)
 	ingressMatch := t.RoutePlan("").Explain(host, u.EscapedPath(), t.to.UsesTLS())
-	served := ingressMatch.Rule != nil || t.hasRoute(host)
+	hasOtherRule := ingressMatch.Rule != nil || t.hasRoute(host)
 	traefikMatches := slices.ContainsFunc(candidates, func(c cause.TraefikCandidate) bool {
 		return c.Matches == netpol.Yes
 	})
 	unknownToTraefik := len(candidates)+len(hostRoutes) == 0
-	if (served && !traefikMatches) || (unknownToTraefik && t.hasIngresses()) {
+	if (hasOtherRule && !traefikMatches) || (unknownToTraefik && t.hasIngresses()) {
 		t.recordUncertainRoute(candidates)
 		return false
 	}
@@ -77,7 +77,7 @@ func (t *trace) followTraefik() bool {
 		t.failWithTraefik404(hostRoutes, skipped)
 		return true
 	}
-	if served && (ingressMatch.Host != "" || ingressMatch.Rule == nil) {
+	if hasOtherRule && (ingressMatch.Host != "" || ingressMatch.Rule == nil) {
 		r.RecordUnknown(facts.TraefikCaveatf("an Ingress or a Gateway's route has rules for %s too", host))
 	}
 
