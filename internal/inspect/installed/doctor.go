@@ -88,8 +88,8 @@ func (f *findings) checkComponents(s Status) {
 		}
 	}
 
-	for _, doubt := range s.componentWarnings {
-		f.add("jobs", checklist.Warn, doubt.Advice, doubt.Text)
+	for _, warning := range s.componentWarnings {
+		f.add("jobs", checklist.Warn, warning.Advice, warning.Text)
 	}
 
 	for _, fault := range s.faults {
@@ -106,7 +106,7 @@ func (f *findings) checkPods(s Status) {
 	broken := namesByMessage{}
 	warned := namesByMessage{}
 	images := namesByMessage{}
-	example := ""
+	examplePodArgs := ""
 	for _, p := range s.Pods {
 		faults := p.faultLines()
 		if !p.Healthy && len(faults) == 0 {
@@ -114,7 +114,7 @@ func (f *findings) checkPods(s Status) {
 		}
 		for _, text := range faults {
 			broken.add(text, p.Name)
-			example = "-n " + p.Namespace + " " + p.Name
+			examplePodArgs = "-n " + p.Namespace + " " + p.Name
 		}
 		for _, text := range p.warningLines() {
 			warned.add(text, p.Name)
@@ -123,7 +123,7 @@ func (f *findings) checkPods(s Status) {
 	}
 
 	f.addOrOK("pods", "no fault in "+plural.Count(len(s.Pods), "pod"), checklist.Fail,
-		"see `kubectl describe pod "+example+"` and `kubectl logs "+example+"`", broken.lines()...)
+		"see `kubectl describe pod "+examplePodArgs+"` and `kubectl logs "+examplePodArgs+"`", broken.lines()...)
 	f.add("pods", checklist.Warn, "", warned.lines()...)
 
 	switch versions := s.versions(); {

@@ -61,16 +61,16 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	}
 
 	errs := make([]error, len(nodes))
-	turns := make([]chan struct{}, len(nodes)) // without --watch, the nodes print in order
-	for i := range turns {
-		turns[i] = make(chan struct{})
+	nodeDone := make([]chan struct{}, len(nodes)) // without --watch, the nodes print in order
+	for i := range nodeDone {
+		nodeDone[i] = make(chan struct{})
 	}
 
 	forEachParallel(len(nodes), func(i int) {
-		defer close(turns[i])
+		defer close(nodeDone[i])
 		body, clients, err := l.openNode(ctx, nodes[i])
 		if !q.Watch && i > 0 {
-			<-turns[i-1]
+			<-nodeDone[i-1]
 		}
 		if err == nil {
 			defer body.Close()

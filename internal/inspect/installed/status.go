@@ -203,20 +203,20 @@ func (p PodStatus) electionGroup(hasController bool) string {
 // missingLeaderProblems returns a message for each election group in which all running pods responded and none is the
 // leader.
 func missingLeaderProblems(pods []PodStatus) (problems []string) {
-	mayLead := map[string]bool{}
+	mayHaveLeader := map[string]bool{}
 	hasController := slices.ContainsFunc(pods, func(p PodStatus) bool {
 		return p.Workload == WorkloadController || (p.Report != nil && p.Report.HasController)
 	})
 
 	for _, p := range pods {
-		if e := p.electionGroup(hasController); e != "" && p.NotRunningReason == "" {
-			mayLead[e] = mayLead[e] || p.Report == nil || p.Report.Leader
+		if group := p.electionGroup(hasController); group != "" && p.NotRunningReason == "" {
+			mayHaveLeader[group] = mayHaveLeader[group] || p.Report == nil || p.Report.Leader
 		}
 	}
 
-	for _, e := range slices.Sorted(maps.Keys(mayLead)) {
-		if !mayLead[e] {
-			problems = append(problems, e+" have no leader, so they write no status and no Events; an election takes up to 20 s")
+	for _, group := range slices.Sorted(maps.Keys(mayHaveLeader)) {
+		if !mayHaveLeader[group] {
+			problems = append(problems, group+" have no leader, so they write no status and no Events; an election takes up to 20 s")
 		}
 	}
 	return problems
@@ -256,8 +256,8 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 // over the leader's plan.
 func (s *Status) mergeAddresses() {
 	rows := map[netip.Addr]report.Address{}
-	answered := map[string]bool{}
-	routed := map[netip.Addr]*report.BGPRouting{}
+	agentAnswered := map[string]bool{}
+	bgpByAddr := map[netip.Addr]*report.BGPRouting{}
 	states := newSessionStates(s.Sessions)
 	rank := func(a report.Address) int {
 		if a.Announced {
@@ -271,10 +271,10 @@ func (s *Status) mergeAddresses() {
 			continue
 		}
 
-		answered[p.Node] = answered[p.Node] || isAgent(p.Pod)
+		agentAnswered[p.Node] = agentAnswered[p.Node] || isAgent(p.Pod)
 		for _, a := range p.Report.Addresses {
 			if a.BGP != nil {
-				routed[a.Address] = states.applyTo(*a.BGP)
+				bgpByAddr[a.Address] = states.applyTo(*a.BGP)
 			}
 			old, known := rows[a.Address]
 			announcedTwice := old.Announced && a.Announced && old.Node != "" && a.Node != ""
@@ -291,12 +291,12 @@ func (s *Status) mergeAddresses() {
 	s.Addresses = []report.Address{}
 	for _, addr := range slices.SortedFunc(maps.Keys(rows), netip.Addr.Compare) {
 		a := rows[addr]
-		a.BGP = routed[addr]
+		a.BGP = bgpByAddr[addr]
 		if a.BGP != nil && a.BGP.BGPOnly {
 			a.Node = ""
 			a.Announced = a.BGP.Advertised
 			a.Reason = a.BGP.Reason
-		} else if !a.Announced && answered[a.Node] {
+		} else if !a.Announced && agentAnswered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")
 		} else if !a.Announced {
 			a.Needed = a.Needed && a.Node == "" // the agent may be announcing it; if not, the pod has a fault

@@ -35,7 +35,7 @@ func (e *evaluator) ifPolicies(text string) string {
 func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	f := finding{verdict: explain.NoSuchName}
 	lookup := e.observed.Name
-	outside := e.result.HTTP != nil || e.result.From.Kind != "pod"
+	needsExternalDNS := e.result.HTTP != nil || e.result.From.Kind != "pod"
 	switch {
 	case lookup.Outcome == NoAnswer:
 		f.reason = "the client's DNS server does not answer"
@@ -44,7 +44,7 @@ func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 		if e.result.From.Kind != "pod" {
 			f.advice = []string{"check the name servers of the machine"}
 		}
-	case outside:
+	case needsExternalDNS:
 		f.reason = "the client's DNS does not know " + e.steps.Name
 		f.advice = []string{"add a DNS record for the name, or a line in the client's /etc/hosts"}
 	default:
@@ -182,7 +182,7 @@ func (e *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool
 // interpretHTTPStatus returns the likely cause of a suspicious HTTP status, and advice on fixing it. Both are empty for
 // an ordinary status.
 func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
-	prefixed := e.result.NotChecked.Has(model.UncheckedPath)
+	keepsPrefix := e.result.NotChecked.Has(model.UncheckedPath)
 	switch {
 	case e.observed.RejectsHost:
 		host := e.steps.URL.Hostname()
@@ -192,19 +192,19 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 		return "the request arrives, and the program itself probably answers with error 500",
 			"read the log of " + e.backends[0].displayName()
 	case e.result.HTTP == nil:
-	case e.observed.Status == 404 && prefixed && e.result.Gateway != nil:
+	case e.observed.Status == 404 && keepsPrefix && e.result.Gateway != nil:
 		return "the backend gets the whole path, with the prefix of the rule, and seems not to know it",
 			"remove the prefix with a URLRewrite filter, or give the program that base path"
 	case e.observed.Status == 404 && e.result.HTTP.RewrittenPath != "":
 		return "the rule rewrites the path to " + e.result.HTTP.RewrittenPath + ", and the backend seems not to know that",
 			"correct the rewrite in " + cmp.Or(e.result.Target.LastHop.Object,
 				"the rule") + ", or let the program serve that path"
-	case e.observed.Status == 404 && e.result.Target.IsInstance && !prefixed:
+	case e.observed.Status == 404 && e.result.Target.IsInstance && !keepsPrefix:
 		// The proxy is known to have the rule, so the 404 comes from the application.
 	case e.observed.Status == 404 && e.result.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
 			"read the status of " + e.result.Gateway.Route
-	case e.observed.Status == 404 && prefixed:
+	case e.observed.Status == 404 && keepsPrefix:
 		return "the backend gets the whole path, with the prefix of the Ingress, and seems not to know it",
 			"remove the prefix (ingress-nginx: annotation rewrite-target), or give the program that base path"
 	case e.observed.Status == 404:
@@ -256,8 +256,8 @@ func (e *evaluator) backendLikelySent503() bool {
 // refusal, whose cause is the easiest to determine.
 func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	b := broken[max(0, slices.IndexFunc(broken, func(b backend) bool { return b.Outcome == Refused }))]
-	same := slices.DeleteFunc(slices.Clone(broken), func(o backend) bool { return o.Outcome != b.Outcome })
-	f := e.diagnoseUnreachable(same)
+	sameOutcome := slices.DeleteFunc(slices.Clone(broken), func(o backend) bool { return o.Outcome != b.Outcome })
+	f := e.diagnoseUnreachable(sameOutcome)
 	if b.Outcome == Refused {
 		f = e.diagnoseRefusal(b)
 	}
@@ -269,16 +269,16 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	}
 
 	subject := "backend " + b.Addr.String()
-	n := 1
+	subjectCount := 1
 	total := len(e.backends)
 	if e.untried > 0 && len(e.steps.Backends) == 0 {
 		subject = b.Addr.String() // from outside the cluster, only a few backends were inspected
 	} else if e.untried > 0 {
-		subject = fmt.Sprintf("%d of %d tried backends", len(same), total)
-		n = len(same)
+		subject = fmt.Sprintf("%d of %d tried backends", len(sameOutcome), total)
+		subjectCount = len(sameOutcome)
 	} else if total > 1 {
-		subject = fmt.Sprintf("%d of %d backends", len(same), total)
-		n = len(same)
+		subject = fmt.Sprintf("%d of %d backends", len(sameOutcome), total)
+		subjectCount = len(sameOutcome)
 	}
 
 	if b.Addr == e.targetAddr() && len(e.backends) == 1 {
@@ -287,7 +287,7 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 
 	f.cause = cmp.Or(f.cause, f.reason)
 	f.verdict = b.Outcome.verdict()
-	f.reason = subject + " " + describeFailure(b.Observation, n) + ": " + f.reason
+	f.reason = subject + " " + describeFailure(b.Observation, subjectCount) + ": " + f.reason
 	return f
 }
 
@@ -411,19 +411,19 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 		failing[b.Node] = true
 	}
 
-	mixed := false // some node has both failing and working backends
+	nodeHasBoth := false // some node has both failing and working backends
 	for _, b := range e.backends {
 		if b.Outcome.isSuccess() || b.Outcome == Refused {
 			working[b.Node] = true
-			mixed = mixed || failing[b.Node]
+			nodeHasBoth = nodeHasBoth || failing[b.Node]
 		}
 	}
 
-	const policies = "check the NetworkPolicies of the client and the backends"
-	network := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
+	const policyAdvice = "check the NetworkPolicies of the client and the backends"
+	networkAdvice := "check the pods of the network plugin, its routes and net.ipv4.ip_forward=1 on the nodes, and " +
 		"that firewalls let the plugin's traffic pass between them"
 	if e.result.Target.IsInstance { // `minato up` runs no CNI pods
-		network = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
+		networkAdvice = "`minato status` shows the nodes, and the firewalls and routes that are in their way"
 	}
 
 	node := broken[0].Node
@@ -434,23 +434,23 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 			advice: []string{"check the address and the firewalls on the way" +
 				e.ifPolicies(", and the egress NetworkPolicies of the client")},
 		}
-	case !e.policiesMayBlock() && (mixed || failing[clientNode] || clientNode == ""):
+	case !e.policiesMayBlock() && (nodeHasBoth || failing[clientNode] || clientNode == ""):
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",
 			advice: []string{"check the firewalls of the nodes and in the pod"},
 		}
-	case mixed || failing[clientNode] || clientNode == "":
-		return finding{reason: "a NetworkPolicy or a firewall probably drops the packets", advice: []string{policies}}
+	case nodeHasBoth || failing[clientNode] || clientNode == "":
+		return finding{reason: "a NetworkPolicy or a firewall probably drops the packets", advice: []string{policyAdvice}}
 	case len(working) == 1 && working[clientNode]:
 		return finding{
 			reason: "only the backends on the client's node " + clientNode + " answer, so the pod network between " +
 				"the nodes is probably broken",
-			advice: []string{network},
+			advice: []string{networkAdvice},
 		}
 	case len(working) > 0 && len(failing) == 1:
 		return finding{
 			reason: "backends on other nodes answer, so the pod network to " + node + " is probably broken",
-			advice: []string{"check that " + node + " is up", network},
+			advice: []string{"check that " + node + " is up", networkAdvice},
 		}
 	}
 
@@ -458,14 +458,14 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +
 				"packets",
-			advice: []string{network},
+			advice: []string{networkAdvice},
 		}
 	}
 	if !e.policiesMayBlock() {
 		return finding{
 			reason: fmt.Sprintf("no NetworkPolicy applies, so the pod network from %s to %s is probably broken",
 				clientNode, plural.Count(len(failing), "other node")),
-			advice: []string{network + " (for VXLAN, UDP port 8472 or 4789)",
+			advice: []string{networkAdvice + " (for VXLAN, UDP port 8472 or 4789)",
 				"a firewall may also block only this port, or the route of a VPN may cover the addresses of pods"},
 		}
 	}
@@ -473,6 +473,6 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 	return finding{
 		reason: fmt.Sprintf("a NetworkPolicy drops the packets, or the pod network from %s to %s is broken",
 			clientNode, plural.Count(len(failing), "other node")),
-		advice: []string{policies, "probe again from a pod on " + broken[0].Node + ": if that works, " + network},
+		advice: []string{policyAdvice, "probe again from a pod on " + broken[0].Node + ": if that works, " + networkAdvice},
 	}
 }

@@ -97,12 +97,12 @@ func (e *evaluator) isGatewayError() bool {
 func (e *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 	first, _ := e.firstFailedTry()
 	addrRefused := first.Outcome == Refused && e.result.HTTP == nil
-	suspect := e.result.Verdict == explain.Delivered && (addrRefused || e.isGatewayError())
+	unexplainedFailure := e.result.Verdict == explain.Delivered && (addrRefused || e.isGatewayError())
 
 	inspected := 0
 	for i := range e.backends {
 		b := &e.backends[i]
-		refused := (b.Outcome == Refused && !e.isKnownDropped(b)) || (b.Outcome == "" && suspect)
+		refused := (b.Outcome == Refused && !e.isKnownDropped(b)) || (b.Outcome == "" && unexplainedFailure)
 		if !refused || b.Pod == "" || inspected == maxInspectedPods || e.resolvedElsewhere() {
 			continue
 		}

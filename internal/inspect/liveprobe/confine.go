@@ -29,18 +29,18 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 		return Observations{}, errOutsideCluster
 	}
 
-	name, known := c.resolved[s.Name]
+	dnsResult, known := c.resolved[s.Name]
 	if s.Name != "" && !known {
 		var err error
-		name, err = c.Prober.Run(ctx, Steps{Name: s.Name, Protocol: s.Protocol})
+		dnsResult, err = c.Prober.Run(ctx, Steps{Name: s.Name, Protocol: s.Protocol})
 		if err != nil {
 			return Observations{}, err
 		}
-		c.resolved[s.Name] = name
+		c.resolved[s.Name] = dnsResult
 	}
 
 	s.Name = ""
-	s.Addr = s.ChooseAddr(name.Addrs)
+	s.Addr = s.ChooseAddr(dnsResult.Addrs)
 	if sameHost && c.firstAddr.IsValid() {
 		s.Addr = c.firstAddr.Addr()
 	}
@@ -56,8 +56,8 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 	}
 
 	observed, err := c.Prober.Run(ctx, s)
-	observed.Name = name.Name
-	observed.Addrs = name.Addrs
+	observed.Name = dnsResult.Name
+	observed.Addrs = dnsResult.Addrs
 	return observed, err
 }
 

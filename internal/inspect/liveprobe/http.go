@@ -215,11 +215,11 @@ func StripControlChars(s string) string {
 func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
 	to := netip.AddrPortFrom(observed.Addr, s.Port)
 	unanswered := observed.HTTP.Outcome == NoAnswer
-	behind := s.ProxyBackend.IsValid()
+	hasProxyBackend := s.ProxyBackend.IsValid()
 	switch {
 	case observed.ServerProtocol != "" || s.ViaProxy:
 		return
-	case behind && slices.Contains([]int{400, 502, 503}, observed.Status):
+	case hasProxyBackend && slices.Contains([]int{400, 502, 503}, observed.Status):
 		to = s.ProxyBackend
 		if p.DialInPod != nil && s.ProxyBackendPod != "" {
 			p.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -228,7 +228,7 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
 		}
-	case behind || (!unanswered && observed.Status != http.StatusBadRequest) || s.UsesTLS():
+	case hasProxyBackend || (!unanswered && observed.Status != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
 

@@ -157,7 +157,7 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 func probeFirstConnection(
 	ctx context.Context, r *explain.Result, p Prober, explainer Explainer,
 ) (*Observations, error) {
-	j, err := runSteps(ctx, r, p, nil)
+	eval, err := runSteps(ctx, r, p, nil)
 	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") { // the verdict says why
 		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
 		return nil, nil
@@ -167,18 +167,18 @@ func probeFirstConnection(
 	}
 
 	// The name may resolve to a Service that the calculation did not expect. Probe that Service's backends too.
-	if next, ok := j.explainResolvedAddr(explainer); ok {
+	if next, ok := eval.explainResolvedAddr(explainer); ok {
 		nextEval, err := runSteps(ctx, &next, p, nil)
 		if err != nil {
 			return nil, RecordFailure(r, err)
 		}
 		nextEval.updateResult()
-		j.continueWith(next)
-		return &j.observed, nil
+		eval.continueWith(next)
+		return &eval.observed, nil
 	}
 
-	j.updateResult()
-	return &j.observed, nil
+	eval.updateResult()
+	return &eval.observed, nil
 }
 
 // runSteps runs the probe steps for r, and returns an evaluator with the observations.
@@ -202,26 +202,26 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 		observed.ServerProtocol = ""
 	}
 
-	j := &evaluator{result: r, steps: steps, observed: observed, untried: untried}
+	eval := &evaluator{result: r, steps: steps, observed: observed, untried: untried}
 	for i, c := range backends {
-		j.backends = append(j.backends, backend{Backend: c})
+		eval.backends = append(eval.backends, backend{Backend: c})
 		if i < len(observed.Backends) {
-			j.backends[i].Observation = observed.Backends[i]
+			eval.backends[i].Observation = observed.Backends[i]
 		}
 	}
 
-	if first, _ := j.firstFailedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
+	if first, _ := eval.firstFailedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
 		nodePort := r.Target.AlternateNodePort
 		other, err := p.Run(ctx, Steps{Addr: nodePort.Addr(), Port: nodePort.Port(), Protocol: steps.Protocol, Tries: 1})
 		if err == nil {
-			j.alternateNodePort = other.Tries[0]
+			eval.alternateNodePort = other.Tries[0]
 		} else if !errors.Is(err, errOutsideCluster) {
 			return nil, err
 		}
 	}
 
-	j.readBackendSockets(ctx, p)
-	return j, ctx.Err()
+	eval.readBackendSockets(ctx, p)
+	return eval, ctx.Err()
 }
 
 // RecordFailure records in r that the probe could not run, and returns the error for the user.
@@ -269,7 +269,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		s.Tries = balancedTries
 	}
 
-	candidates = slices.DeleteFunc(slices.Clone(candidates), func(c explain.Backend) bool { return c.Addr.Port() == 0 })
+	candidates = slices.DeleteFunc(slices.Clone(candidates), func(b explain.Backend) bool { return b.Addr.Port() == 0 })
 	s.Port = cmp.Or(r.Addr.Port(), s.Port)
 	if s.Port == 0 && len(candidates) > 0 {
 		s.Port = candidates[0].Addr.Port() // headless Service
@@ -290,8 +290,8 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		return s, backends, len(candidates), nil
 	}
 
-	for _, c := range backends {
-		s.Backends = append(s.Backends, c.Addr)
+	for _, b := range backends {
+		s.Backends = append(s.Backends, b.Addr)
 	}
 
 	if s.Name == "" && !s.Addr.IsValid() && len(s.Backends) == 0 {

@@ -120,7 +120,7 @@ func probeRedirectTarget(
 
 	calculated := *r
 	clearCalculatedFault(r)
-	j, err := runSteps(ctx, r, p, cookies)
+	eval, err := runSteps(ctx, r, p, cookies)
 	if errors.Is(err, errOutsideCluster) && r.Verdict == explain.Refused && r.Service != "" && len(r.Backends) == 0 {
 		r.Probe = new(explain.Probe) // no connection is needed to see that the Service lacks the port or backends
 		return Observations{}, nil
@@ -132,13 +132,13 @@ func probeRedirectTarget(
 		return Observations{}, err
 	}
 
-	j.updateResult()
-	checkCertificate(r, j.observed.Certificate)
+	eval.updateResult()
+	checkCertificate(r, eval.observed.Certificate)
 	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
 		const conclusive = true
 		reconcileFault(r, calculated, conclusive)
 	}
-	return j.observed, nil
+	return eval.observed, nil
 }
 
 // diagnoseLeakedPort corrects the diagnosis of next if the backend of r redirected the client to its own container
@@ -171,9 +171,9 @@ func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, 
 	samePage := from.Hostname() == to.Hostname() && from.Path == to.Path
 	secure := func(c *http.Cookie) bool { return c.Secure }
 	toHTTPS := samePage && explain.UsesTLS(from) && explain.UsesTLS(to)
-	forcedBy := ""
+	redirectingIngress := ""
 	if toHTTPS && r.HTTP == nil && r.Target.TLSRedirectIngress != nil {
-		forcedBy = r.Target.TLSRedirectIngress()
+		redirectingIngress = r.Target.TLSRedirectIngress()
 	}
 	backendGetsPlainHTTP := r.HTTP != nil && hop.Sender != explain.SenderPassthrough && hop.Protocol != explain.TLS
 
@@ -202,10 +202,10 @@ func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, 
 				" terminates TLS and sends it plain HTTP",
 			Fix: fix,
 		}
-	case forcedBy != "":
+	case redirectingIngress != "":
 		return model.Finding{
 			Text: fmt.Sprintf("%s probably terminates TLS and sends plain HTTP to the Ingress proxy, "+
-				"so %s redirects to HTTPS again and again", observed.Addr, forcedBy),
+				"so %s redirects to HTTPS again and again", observed.Addr, redirectingIngress),
 			Fix: "turn off ssl-redirect and force-ssl-redirect there, or let the load balancer send X-Forwarded-Proto " +
 				"and the proxy trust it",
 		}

@@ -215,14 +215,14 @@ func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 			m.externalNameProxyReason(model.ServiceName{Namespace: entry.Namespace, Name: entry.Name})
 	}
 
-	what, gap := m.describeMissing(entry.Code, entry.Cause)
+	what, missingReason := m.describeMissing(entry.Code, entry.Cause)
 	switch kinds := entry.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:
 		what = fmt.Sprintf("%s: %s", entry.Object(), entry.Reason)
 	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0:
 		what = fmt.Sprintf("%s, which %s %s uses", what, entry.Kind, entry.Name)
 	}
-	return what, gap.Text
+	return what, missingReason.Text
 }
 
 // externalNameProxyReason explains why an ExternalName Service that holds an IP address may still work, or returns "".

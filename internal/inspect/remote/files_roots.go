@@ -15,26 +15,26 @@ import (
 // CheckFiles lists what is broken in a set of manifests. It checks each root separately, and reports a mistake in a
 // shared base only once. Calls often lead into another root, so they are checked on the merged compatible roots.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
-	sets, merged, err := manifest.ReadPerRootAndMerged(in)
+	perRoot, merged, err := manifest.ReadPerRootAndMerged(in)
 	if err != nil {
 		return check.Report{}, err
 	}
 
 	report := check.Report{Findings: []check.Entry{}}
-	mergedOnly := slices.DeleteFunc(slices.Clone(merged), func(s *manifest.Set) bool { return slices.Contains(sets, s) })
-	for _, set := range slices.Concat(sets, mergedOnly) {
-		f, err := newManifestCluster(ctx, set, in.Namespace)
+	mergedOnly := slices.DeleteFunc(slices.Clone(merged), func(s *manifest.Set) bool { return slices.Contains(perRoot, s) })
+	for _, set := range slices.Concat(perRoot, mergedOnly) {
+		cluster, err := newManifestCluster(ctx, set, in.Namespace)
 		if err != nil {
 			return report, err
 		}
-		if slices.Contains(sets, set) {
-			report.Merge(f.check(), set.Root)
+		if slices.Contains(perRoot, set) {
+			report.Merge(cluster.check(), set.Root)
 			if set.Root != "" {
 				report.Roots = append(report.Roots, set.Root)
 			}
 		}
 		if slices.Contains(merged, set) {
-			report.Merge(f.checkCalls(), set.Root)
+			report.Merge(cluster.checkCalls(), set.Root)
 		}
 	}
 
@@ -42,7 +42,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 
 	numChecked := report.Services + report.Ingresses + report.Gateways + report.Routes
 	isEmpty := numChecked == 0 && len(report.Errors) == 0 && len(report.Findings) == 0
-	if isEmpty && slices.ContainsFunc(sets, (*manifest.Set).IsIncomplete) {
+	if isEmpty && slices.ContainsFunc(perRoot, (*manifest.Set).IsIncomplete) {
 		report.Errors = append(report.Errors,
 			"nothing was checked: the files have no Service, Ingress or route, except in the "+
 				"parts that are listed as not checked")
@@ -62,11 +62,11 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 	var results []explain.Result
 	var roots []string
 	for i, set := range sets {
-		f, setErr := newManifestCluster(ctx, set, in.Namespace)
+		cluster, setErr := newManifestCluster(ctx, set, in.Namespace)
 		if setErr != nil {
 			return r, nil, setErr
 		}
-		result, setErr := f.explain(q)
+		result, setErr := cluster.explain(q)
 		if i == 0 {
 			r = result
 			err = setErr

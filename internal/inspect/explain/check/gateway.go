@@ -53,21 +53,21 @@ func (c gatewayCheck) checkGatewayAnnotations(g *model.Gateway) {
 }
 
 func (c gatewayCheck) checkGateway(g *model.Gateway) {
-	api := c.Conditions()
+	diagnostics := c.Conditions()
 	c.addUnchecked(c.Assumptions[g.Ref].Unchecked...)
-	if _, classExists := api.API.Classes.Get(g.Class); classExists && !g.Served {
+	if _, classExists := diagnostics.API.Classes.Get(g.Class); classExists && !g.Served {
 		c.addUnchecked(fmt.Sprintf("%s and its routes, which the controller %s serves", g.Ref, g.Controller))
 		return
 	}
 
-	if why, advice, certain := api.DiagnoseGatewayStatus(g); why != "" {
+	if why, advice, certain := diagnostics.DiagnoseGatewayStatus(g); why != "" {
 		c.addFinding(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
 			advice...)
 		if certain {
 			return
 		}
-	} else if why, advice := api.DiagnoseMissingAddress(g); why != "" && len(g.Ports) > 0 {
-		c.addFinding(model.AddressMissing, severityOf(api.IsManaged(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
+	} else if why, advice := diagnostics.DiagnoseMissingAddress(g); why != "" && len(g.Ports) > 0 {
+		c.addFinding(model.AddressMissing, severityOf(diagnostics.IsManaged(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
 			"it has no address: "+why, advice...)
 	}
 
@@ -79,16 +79,16 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 
 	svc := c.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
 	needsProxy := slices.ContainsFunc(g.Ports, func(p model.GatewayPort) bool { return p.Proxied })
-	if svc != nil && api.IsManaged(g) && !c.FromManifests && needsProxy && !svc.HasReadyBackend() {
+	if svc != nil && diagnostics.IsManaged(g) && !c.FromManifests && needsProxy && !svc.HasReadyBackend() {
 		c.addFinding(model.ClassUnserved, Broken, g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName",
 			"no proxy of its class is ready", "`minato status` shows the state of the proxies")
 	}
 
 	c.checkListeners(g, g.Listeners)
 	for _, s := range g.ListenerSets {
-		if refused, ok := cause.FindFalseCondition(s.Conditions, model.Accepted, 0); ok && len(s.Listeners) == 0 {
+		if rejection, ok := cause.FindFalseCondition(s.Conditions, model.Accepted, 0); ok && len(s.Listeners) == 0 {
 			c.addFinding(model.ListenerInvalid, Broken, s.Ref.Kind, s.Ref.ObjectName, "spec.parentRef",
-				fmt.Sprintf("%s (%s)", refused.Message, refused.Reason),
+				fmt.Sprintf("%s (%s)", rejection.Message, rejection.Reason),
 				fmt.Sprintf("allow its namespace in spec.allowedListeners of %s", g.Ref))
 		}
 		c.checkListeners(g, s.Listeners)
@@ -96,24 +96,24 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 }
 
 func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listener) {
-	api := c.Conditions()
+	diagnostics := c.Conditions()
 	for i, l := range listeners {
 		owner := l.Ref.Owner
 		field := fmt.Sprintf("spec.listeners[%d]", i)
 		c.addUnchecked(c.Assumptions[facts.ListenerAssumptionKey(l.Ref)].Unchecked...)
-		reported, generation := api.ListenerConditions(g, l)
+		reported, generation := diagnostics.ListenerConditions(g, l)
 		switch {
-		case api.IsThirdPartyListener(g, l):
+		case diagnostics.IsThirdPartyListener(g, l):
 			c.addUnchecked(fmt.Sprintf("%s, whose protocol %s only its controller knows", l.Ref, l.Protocol))
 		case !l.Valid:
-			why, advice := api.DiagnoseListener(g, l)
+			why, advice := diagnostics.DiagnoseListener(g, l)
 			c.addFinding(model.ListenerInvalid, Broken, owner.Kind, owner.ObjectName, field, why, advice...)
-		case api.UsesReportedStatus(g):
-			for _, kind := range []string{model.Accepted, model.ResolvedRefs} {
-				if refused, ok := cause.FindFalseCondition(reported, kind, generation); ok {
-					certain := kind == model.Accepted || !reported.IsTrue(model.Programmed)
-					reason := fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name, cause.FormatCondition(refused, 0))
-					c.addFinding(model.ListenerInvalid, severityOf(certain), owner.Kind, owner.ObjectName, field, reason)
+		case diagnostics.UsesReportedStatus(g):
+			for _, conditionType := range []string{model.Accepted, model.ResolvedRefs} {
+				if falseCondition, ok := cause.FindFalseCondition(reported, conditionType, generation); ok {
+					isBroken := conditionType == model.Accepted || !reported.IsTrue(model.Programmed)
+					reason := fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name, cause.FormatCondition(falseCondition, 0))
+					c.addFinding(model.ListenerInvalid, severityOf(isBroken), owner.Kind, owner.ObjectName, field, reason)
 					break
 				}
 			}
@@ -122,7 +122,7 @@ func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listen
 }
 
 func (c gatewayCheck) checkRoute(r *model.Route) {
-	api := c.Conditions()
+	diagnostics := c.Conditions()
 	findingsBefore := len(c.report.Findings)
 	c.addUnchecked(c.Assumptions[r.Ref].Unchecked...)
 	if len(r.Parents) == 0 {
@@ -130,23 +130,23 @@ func (c gatewayCheck) checkRoute(r *model.Route) {
 			cause.NoParentsAdvice)
 	}
 
-	managed := false
+	servedByMinato := false
 	for i, p := range r.Parents {
-		g := api.API.Gateway(p.Gateway)
-		managed = managed || (g != nil && api.IsManaged(g))
+		g := diagnostics.API.Gateway(p.Gateway)
+		servedByMinato = servedByMinato || (g != nil && diagnostics.IsManaged(g))
 		c.checkParent(r, p, fmt.Sprintf("spec.parentRefs[%d]", i))
 	}
 
 	c.checkListenerConflicts(r)
 	if r.IsServed() {
 		for i := range r.Rules {
-			c.checkRule(r, i, managed)
+			c.checkRule(r, i, servedByMinato)
 		}
 	}
 
 	// Quote the reported status only if the route has no other finding, which the status would just repeat.
 	for i, p := range r.Parents {
-		reason, certain := api.DiagnoseRouteStatus(r, p)
+		reason, certain := diagnostics.DiagnoseRouteStatus(r, p)
 		if reason != "" && len(c.report.Findings) == findingsBefore && len(p.Attachments) > 0 {
 			field := fmt.Sprintf("spec.parentRefs[%d]", i)
 			c.addFinding(model.RouteDetached, severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, field, reason)
@@ -174,11 +174,11 @@ func (c gatewayCheck) checkCrossNamespaceListeners(r *model.Route) {
 }
 
 func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field string) {
-	api := c.Conditions()
-	g := api.API.Gateway(p.Gateway)
+	diagnostics := c.Conditions()
+	g := diagnostics.API.Gateway(p.Gateway)
 	assumed := c.Assumptions[p.Ref.ObjectRef]
-	reason, advice := api.DiagnoseAttachment(r, p)
-	isThirdParty := func(l *model.Listener) bool { return api.IsThirdPartyListener(g, l) }
+	reason, advice := diagnostics.DiagnoseAttachment(r, p)
+	isThirdParty := func(l *model.Listener) bool { return diagnostics.IsThirdPartyListener(g, l) }
 
 	switch {
 	case cause.IsMeshParent(p):
@@ -189,7 +189,7 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 	case g != nil && slices.ContainsFunc(g.Listeners, isThirdParty):
 		c.addUnchecked(fmt.Sprintf("%s at %s, whose protocols only its controller knows", r.Ref, p.Ref))
 	default:
-		accepted := api.APIOnly && api.ParentConditions(r, p).IsTrue(model.Accepted)
+		accepted := diagnostics.APIOnly && diagnostics.ParentConditions(r, p).IsTrue(model.Accepted)
 		c.addFinding(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
 			"it is not attached: "+reason, advice...)
 	}
@@ -198,7 +198,7 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 // checkRule checks one rule of a route, with its matches, backends and mirrors. managed says whether minato serves one
 // of the route's Gateways.
 func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
-	api := c.Conditions()
+	diagnostics := c.Conditions()
 	rule := r.Rules[index]
 	field := fmt.Sprintf("spec.rules[%d]", index)
 	addFinding := func(code model.Code, s Severity, field, why string, advice ...string) *Entry {
@@ -224,11 +224,11 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 
 	for i, b := range rule.Backends {
 		backendField := fmt.Sprintf("%s.backendRefs[%d]", field, i)
-		switch unknown := api.UnknownBackendReason(managed, b); {
+		switch unknown := diagnostics.UnknownBackendReason(managed, b); {
 		case unknown != "":
 			c.addUnchecked(fmt.Sprintf("backend %s of %s: %s", route.BackendName(b), r.Ref, unknown))
 		case b.Problem != nil:
-			why, advice := api.DiagnoseBackend(r.Ref, b)
+			why, advice := diagnostics.DiagnoseBackend(r.Ref, b)
 			entry := addFinding(b.Problem.Code, severityOf(b.Weight > 0), backendField, why, advice...)
 			entry.Cause = b.Problem.Cause
 		// In manifests, the Service's own finding is enough.
@@ -246,8 +246,8 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 	}
 
 	for _, m := range rule.Mirrors {
-		if m.Backend.Problem != nil && api.UnknownBackendReason(managed, m.Backend) == "" {
-			why, advice := api.DiagnoseBackend(r.Ref, m.Backend)
+		if m.Backend.Problem != nil && diagnostics.UnknownBackendReason(managed, m.Backend) == "" {
+			why, advice := diagnostics.DiagnoseBackend(r.Ref, m.Backend)
 			entry := addFinding(m.Backend.Problem.Code, Doubtful, field+".filters", "its mirror gets nothing: "+why, advice...)
 			entry.Cause = m.Backend.Problem.Cause
 		}
@@ -284,22 +284,22 @@ func (c gatewayCheck) checkListenerConflicts(r *model.Route) {
 }
 
 func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
-	api := c.Conditions()
-	reason, field, advice := api.DiagnoseBackendPolicy(p)
+	diagnostics := c.Conditions()
+	reason, field, advice := diagnostics.DiagnoseBackendPolicy(p)
 	if reason == "" {
 		return
 	}
 
 	accepted, _ := p.Conditions.Get(model.Accepted)
 	managed := slices.ContainsFunc(p.Ancestors, func(n model.ObjectName) bool {
-		g := api.API.Gateway(n)
-		return g != nil && api.IsManaged(g)
+		g := diagnostics.API.Gateway(n)
+		return g != nil && diagnostics.IsManaged(g)
 	})
 	if accepted.Reason == "TargetNotFound" {
 		reason += ", so it does not turn on TLS for that target"
 	}
 
 	// After a conflict, the older policy protects the backend.
-	certain := managed && !accepted.True && accepted.Reason != "Conflicted"
-	c.addFinding(model.PolicyInvalid, severityOf(certain), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
+	isBroken := managed && !accepted.True && accepted.Reason != "Conflicted"
+	c.addFinding(model.PolicyInvalid, severityOf(isBroken), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
 }

@@ -100,7 +100,7 @@ func (c ingressCheck) mainIngress(i *model.Ingress, b model.IngressBackend) *mod
 func (c ingressCheck) checkLiteralPath(i *model.Ingress, rule model.IngressRule, path model.IngressPath, field string) {
 	ref := model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}
 	finding, _ := cause.DiagnoseLiteralPattern(ref, path.Path, path.Type)
-	if _, likely := c.Ingresses().IsNginxCompatible(i); finding.Text == "" || !likely || !i.Served || rule.Alias {
+	if _, likelyNginx := c.Ingresses().IsNginxCompatible(i); finding.Text == "" || !likelyNginx || !i.Served || rule.Alias {
 		return
 	}
 
@@ -173,7 +173,7 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 		c.checkBackendPolicies(ref, field+".name", name, port, managed)
 
 		main := c.mainIngress(ing, b)
-		if _, likely := c.Ingresses().IsNginxCompatible(main); likely && !main.Passthrough && len(main.Findings) == 0 {
+		if _, likelyNginx := c.Ingresses().IsNginxCompatible(main); likelyNginx && !main.Passthrough && len(main.Findings) == 0 {
 			hop := c.Ingresses().BackendHop(main, main.Policy().Upstream)
 			c.checkBackendProtocol(ref, field+".port", hop, c.Snapshot.Service(name), port)
 		}

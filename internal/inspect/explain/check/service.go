@@ -168,8 +168,8 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 func (c *serviceCheck) checkLoadBalancer(s *model.Service) {
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
 		why, advice := c.LoadBalancers().DiagnosePending(s)
-		external := slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
-		c.addFinding(model.AddressMissing, severityOf(!external), "Service", s.Name, "spec.type",
+		hasExternalIP := slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
+		c.addFinding(model.AddressMissing, severityOf(!hasExternalIP), "Service", s.Name, "spec.type",
 			"it has no load balancer address: "+why, advice...)
 	}
 

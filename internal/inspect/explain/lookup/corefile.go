@@ -87,11 +87,11 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 // stopIfUpstreamUnavailable finishes the lookup if only upstream servers that explain cannot query know the answer for
 // name. It reports whether it did.
 func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) bool {
-	isIntended := (answer.CNAME != "" && strings.Contains(name, ".")) ||
+	meantAsExternal := (answer.CNAME != "" && strings.Contains(name, ".")) ||
 		(l.isExternalName(l.result.Lookup.Name) && answer.CNAME == "")
 	inStubDomain := l.APIOnly && len(answer.Upstreams) > 0 &&
 		!slices.Equal(answer.Upstreams, l.queryClusterDNS("invalid").Upstreams)
-	if !isIntended || (!l.skipsUpstream() && !inStubDomain) {
+	if !meantAsExternal || (!l.skipsUpstream() && !inStubDomain) {
 		return false
 	}
 

@@ -235,9 +235,9 @@ func (l *lookup) failExternalName(cname string, err error) {
 		l.result.FailLookup(model.AliasBroken, "it is an alias of %s, and the upstream servers know no such name", cname)
 	}
 
-	inside := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]})
-	if inside != nil && len(labels) <= 2 {
-		l.result.Advise("if Service %s is meant, its full name is %s", inside.Name, l.ServiceFQDN(inside.Name))
+	clusterService := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]})
+	if clusterService != nil && len(labels) <= 2 {
+		l.result.Advise("if Service %s is meant, its full name is %s", clusterService.Name, l.ServiceFQDN(clusterService.Name))
 		return
 	}
 	l.result.Advise("set externalName to the full name of an existing machine")

@@ -183,8 +183,8 @@ func (sg suggester) intendedName(steps []explain.LookupStep) string {
 	if strings.HasSuffix(requested, ".pod."+sg.domain) || strings.HasSuffix(requested, ".svc."+sg.domain) {
 		return requested
 	}
-	lastLabel := model.ServiceName{Namespace: sg.from.Namespace, Name: labels[len(labels)-1]}
-	if len(labels) > 1 && sg.Snapshot.Service(lastLabel) != nil {
+	lastLabelAsService := model.ServiceName{Namespace: sg.from.Namespace, Name: labels[len(labels)-1]}
+	if len(labels) > 1 && sg.Snapshot.Service(lastLabelAsService) != nil {
 		return names[0]
 	}
 

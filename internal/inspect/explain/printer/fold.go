@@ -288,17 +288,17 @@ func (cp compactPrinter) printProbeSummary() {
 	var lines, outcomes []string
 	for remaining := probe.Steps; len(remaining) > 0; {
 		s := remaining[0]
-		n := slices.IndexFunc(remaining, func(o explain.ProbeStep) bool {
+		runLength := slices.IndexFunc(remaining, func(o explain.ProbeStep) bool {
 			return o.Step != s.Step || formatProbeOutcome(o) != formatProbeOutcome(s)
 		})
-		if n < 0 {
-			n = len(remaining)
+		if runLength < 0 {
+			runLength = len(remaining)
 		}
 
 		line := formatProbeStep(s)
 		subject := s.Step
-		if n > 1 {
-			subject = plural.Count(n, strings.Replace(s.Step, "http", "HTTP request", 1))
+		if runLength > 1 {
+			subject = plural.Count(runLength, strings.Replace(s.Step, "http", "HTTP request", 1))
 			line = subject + ": " + formatProbeOutcome(s)
 		}
 
@@ -310,7 +310,7 @@ func (cp compactPrinter) printProbeSummary() {
 		}
 
 		lines = append(lines, line)
-		remaining = remaining[n:]
+		remaining = remaining[runLength:]
 	}
 
 	differs := func(s explain.ProbeStep) bool { return s.Differs }

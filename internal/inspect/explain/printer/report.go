@@ -83,14 +83,14 @@ func formatUnusedExceptions(r check.Report) string {
 // summaryLines returns the lines that count the checked objects, the findings, and the sources that were not fully
 // checked.
 func summaryLines(r check.Report) []string {
-	others := " and " + plural.Count(r.Ingresses, "Ingress")
+	otherCounts := " and " + plural.Count(r.Ingresses, "Ingress")
 	if r.Gateways+r.Routes > 0 {
-		others = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"), plural.Count(r.Gateways, "Gateway"),
+		otherCounts = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"), plural.Count(r.Gateways, "Gateway"),
 			plural.Count(r.Routes, "route"))
 	}
 
-	others += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
-	lines := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), others,
+	otherCounts += model.PrefixIfNotEmpty(" in namespace ", r.Namespace)
+	lines := []string{fmt.Sprintf("%s%s: %d broken, %d doubtful", plural.Count(r.Services, "Service"), otherCounts,
 		r.Count(check.Broken), r.Count(check.Doubtful))}
 	if len(r.Errors) > 0 {
 		lines[0] += ", " + plural.Count(len(r.Errors), "error")

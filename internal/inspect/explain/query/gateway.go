@@ -29,10 +29,10 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 		return ps.gatewayDestination(q, rest, nil)
 	}
 
-	api := ps.Conditions()
+	diagnostics := ps.Conditions()
 	name, index, hasIndex := strings.Cut(rest, ":")
 	ref := model.ObjectRef{Kind: kind, ObjectName: parseObjectName(name, q.Namespace)}
-	r := api.API.Route(ref)
+	r := diagnostics.API.Route(ref)
 	if r == nil {
 		return dest, ps.notFoundError(kind, ref.ObjectName, "there is no %s%s", ref,
 			ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
@@ -53,7 +53,7 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 
 	// The route is attached to no listener.
 	for _, p := range r.Parents {
-		if g := api.API.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
+		if g := diagnostics.API.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
 			return dest, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
 		}
 	}
@@ -69,14 +69,14 @@ func (ps parser) gatewayDestination(
 	name, port, _ := strings.Cut(name, ":")
 	n := parseObjectName(name, q.Namespace)
 
-	api := ps.Conditions()
-	g := api.API.Gateway(n)
+	diagnostics := ps.Conditions()
+	g := diagnostics.API.Gateway(n)
 	switch {
 	case g == nil:
 		return dest, ps.notFoundError(model.KindGateway, n, "there is no Gateway %s%s", n,
 			ps.listHint("`kubectl get gateways -A` lists all Gateways"))
 	case !g.Served:
-		why, _ := api.DiagnoseMissingClass(g)
+		why, _ := diagnostics.DiagnoseMissingClass(g)
 		return dest, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref,
 			cmp.Or(why, cause.UnmanagedGatewayAdvice(g)))
 	case hasURL && (port != "" || !strings.Contains(to, "://")):

@@ -74,9 +74,9 @@ type prober struct {
 // Run runs the steps from the client's location. If minato's image fails, it retries with busybox.
 func (p *prober) Run(ctx context.Context, s liveprobe.Steps) (liveprobe.Observations, error) {
 	for {
-		seen, err := p.runOnce(ctx, s)
+		observed, err := p.runOnce(ctx, s)
 		if !p.fallBackToBusybox(err) {
-			return seen, err
+			return observed, err
 		}
 	}
 }
