@@ -56,6 +56,17 @@ func TestNoSpellingGetsPastARuleThatFails(t *testing.T) {
 	}
 }
 
+func TestEveryAlternativeOfAnInvalidExpressionFailsClosed(t *testing.T) {
+	const rule = "{matches: [{path: {type: RegularExpression, value: '/a|/b(?=x).*'}}], " +
+		"filters: [{type: ExtensionRef, extensionRef: {group: x.test, kind: Login, name: l}}], "
+	s := startRoutes(t, rule+refs("a")+"},"+to("a"), serviceAt("a", saying(t, "a")))
+	for _, path := range []string{"/a", "/bx"} {
+		if res, _ := s.send(http.MethodGet, "http://x"+path); res.StatusCode != http.StatusInternalServerError {
+			t.Errorf("%s: status %d, want 500", path, res.StatusCode)
+		}
+	}
+}
+
 func TestEachRuleHasASessionCookieOfItsOwn(t *testing.T) {
 	rule := func(path string) string {
 		return "{matches: [{path: {value: " + path + "}}], sessionPersistence: {}, " + refs("a") + "},"

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"minato/internal/model"
+	"minato/internal/text/pcre"
 )
 
 // failClosed records protection that minato cannot provide. If any is requested, the rule rejects all requests.
@@ -60,33 +61,13 @@ func literalPrefix(expr string) string {
 	switch {
 	case end < 0:
 		end = len(expr)
-	case end == 0 || mayHaveTopLevelAlternation(expr):
+	case end == 0 || pcre.MayHaveTopLevelAlternation(expr):
 		end = 0
 	// The quantifier makes the last character optional, so cut back to the last slash.
 	case strings.Contains("*?{", expr[end:end+1]):
 		end = strings.LastIndexByte(expr[:end-1], '/') + 1
 	}
 	return strings.ToValidUTF8(expr[:end], "")
-}
-
-// mayHaveTopLevelAlternation reports whether a regular expression may contain a "|" outside of all groups.
-func mayHaveTopLevelAlternation(expr string) bool {
-	if strings.ContainsAny(expr, `[\#`) { // parentheses may then be literal, so they cannot be counted
-		return strings.Contains(expr, "|")
-	}
-
-	var depth int
-	for _, c := range expr {
-		switch {
-		case c == '(':
-			depth++
-		case c == ')':
-			depth--
-		case c == '|' && depth <= 0:
-			return true
-		}
-	}
-	return false
 }
 
 // reportShadowedPaths warns if a regular expression takes requests from a shorter one that has stricter access control.

@@ -12,6 +12,7 @@ import (
 	v1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"minato/internal/model"
+	"minato/internal/text/pcre"
 	"minato/internal/text/redact"
 	"minato/internal/text/regexsize"
 )
@@ -70,6 +71,10 @@ func widenMatch(match *model.RouteMatch) bool {
 	}
 
 	prefix := strings.TrimPrefix(match.Path, "^")
+	if pcre.MayHaveTopLevelAlternation(prefix) {
+		prefix = ""
+	}
+
 	// Cut the expression at its first special character.
 	if end := strings.IndexAny(prefix, `\.+*?()|[]{}^$`); end >= 0 {
 		if strings.Contains("*?{", prefix[end:end+1]) { // a quantifier can make the previous character optional
