@@ -26,8 +26,8 @@ func doctorCommand(o *options) *cobra.Command {
 		}
 
 		cfg, _, err := inst.LoadConfig()
-		unreadable := errors.Is(err, fs.ErrPermission)
-		if err != nil && !unreadable {
+		configUnreadable := errors.Is(err, fs.ErrPermission)
+		if err != nil && !configUnreadable {
 			return nil, err
 		}
 		if cfg, err = cfg.Complete(instance.DefaultNodes); err != nil {
@@ -37,7 +37,7 @@ func doctorCommand(o *options) *cobra.Command {
 		host, opts := doctorInputs(inst, cfg)
 		opts.RootCommand = sudoCommandLine(os.Args[1:])
 		findings := doctor.Run(c.Context(), host, opts)
-		if unreadable {
+		if configUnreadable {
 			findings = markUncheckable(findings, inst, opts.RootCommand)
 		}
 		if opts.Running {

@@ -86,9 +86,9 @@ func deleteCommand(o *options) *cobra.Command {
 				return err
 			}
 
-			saved, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{})
-			if saved.Fix != "" {
-				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", saved.Message, saved.Fix)
+			savedTables, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{})
+			if savedTables.Fix != "" {
+				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", savedTables.Message, savedTables.Fix)
 			}
 
 			switch {

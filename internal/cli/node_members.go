@@ -124,7 +124,7 @@ func (o *options) drainNode(
 // changeMembership adds or removes nodes of the running instance. prepare returns the configuration with the new set of
 // nodes, and the message to print on success.
 func (o *options) changeMembership(c *cobra.Command,
-	prepare func(instance.Config, membership.API) (next instance.Config, done string, err error)) error {
+	prepare func(instance.Config, membership.API) (next instance.Config, successMessage string, err error)) error {
 	inst, err := o.Instance()
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (o *options) changeMembership(c *cobra.Command,
 		return err
 	}
 
-	next, done, err := prepare(current, api)
+	next, successMessage, err := prepare(current, api)
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (o *options) changeMembership(c *cobra.Command,
 		return err
 	}
 
-	_, err = fmt.Fprintln(c.OutOrStdout(), done)
+	_, err = fmt.Fprintln(c.OutOrStdout(), successMessage)
 	return err
 }
 

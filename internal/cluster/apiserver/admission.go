@@ -51,7 +51,7 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 	}
 
 	plugins := admission.NewPlugins()
-	late := lazyAdmission{s, ctx, init}
+	lazy := lazyAdmission{s, ctx, init}
 	var names []string
 	for _, p := range []struct {
 		name         string
@@ -88,7 +88,7 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 			p.register(plugins)
 			continue
 		}
-		if err := late.register(plugins, p.name, p.register, admissionregistrationv1.Resource(p.configuredBy)); err != nil {
+		if err := lazy.register(plugins, p.name, p.register, admissionregistrationv1.Resource(p.configuredBy)); err != nil {
 			return nil, err
 		}
 	}
@@ -112,12 +112,12 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 		APIResourceConfig:    servedResources(),
 	}
 
-	others, err := config.New(dialTransport(s.cfg.Dial), nil, s.serviceResolver(), nil)
+	controlPlaneInitializers, err := config.New(dialTransport(s.cfg.Dial), nil, s.serviceResolver(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("configure admission: %w", err)
 	}
 
-	objects, err := dynamic.NewForConfig(s.loopback)
+	dynamicClient, err := dynamic.NewForConfig(s.loopback)
 	if err != nil {
 		return nil, fmt.Errorf("make the client for parameters of policies: %w", err)
 	}
@@ -127,9 +127,9 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 		wait.UntilWithContext(ctx, func(context.Context) { mapper.Reset() }, discoveryPeriod)
 	})
 
-	generic := initializer.New(s.client, objects, s.informers, authz, utilfeature.DefaultFeatureGate,
+	generic := initializer.New(s.client, dynamicClient, s.informers, authz, utilfeature.DefaultFeatureGate,
 		newEffectiveVersion(), ctx.Done(), mapper)
-	return append(admission.PluginInitializers{generic}, others...), nil
+	return append(admission.PluginInitializers{generic}, controlPlaneInitializers...), nil
 }
 
 // noConfig leaves every plugin at its defaults.

@@ -43,11 +43,11 @@ type aggregation struct {
 }
 
 func (a *aggregation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	remote := a.aggregator.Load()
+	aggregator := a.aggregator.Load()
 	path := r.URL.Path
 	isAggregated := path == "/apis" || strings.HasPrefix(path, "/apis/") || strings.HasPrefix(path, openAPIPath)
-	if remote != nil && isAggregated {
-		remote.GenericAPIServer.UnprotectedHandler().ServeHTTP(w, r)
+	if aggregator != nil && isAggregated {
+		aggregator.GenericAPIServer.UnprotectedHandler().ServeHTTP(w, r)
 		return
 	}
 	a.local.ServeHTTP(w, r)
@@ -63,13 +63,13 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 
 	factory := externalversions.NewSharedInformerFactory(client, resyncPeriod)
 	services := factory.Apiregistration().V1().APIServices()
-	register := autoregister.NewAutoRegisterController(services, client.ApiregistrationV1())
+	autoRegister := autoregister.NewAutoRegisterController(services, client.ApiregistrationV1())
 	for _, service := range localAPIServices() {
-		register.AddAPIServiceToSyncOnStart(service)
+		autoRegister.AddAPIServiceToSyncOnStart(service)
 	}
 
-	custom := crdregistration.NewCRDRegistrationController(a.crds, register)
-	available, err := local.New(services, client.ApiregistrationV1(), availability.New())
+	crdRegistration := crdregistration.NewCRDRegistrationController(a.crds, autoRegister)
+	localAvailability, err := local.New(services, client.ApiregistrationV1(), availability.New())
 	if err != nil {
 		return nil, fmt.Errorf("watch APIServices: %w", err)
 	}
@@ -84,19 +84,19 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 
 	return func() {
 		factory.Start(ctx.Done())
-		synced := make(chan struct{})
+		crdsSynced := make(chan struct{})
 		go func() { // it leaks if the server stops first
-			custom.WaitForInitialSync()
-			close(synced)
+			crdRegistration.WaitForInitialSync()
+			close(crdsSynced)
 		}()
 
 		var running sync.WaitGroup
-		running.Go(func() { custom.Run(1, ctx.Done()) })
-		running.Go(func() { available.Run(1, ctx.Done()) })
+		running.Go(func() { crdRegistration.Run(1, ctx.Done()) })
+		running.Go(func() { localAvailability.Run(1, ctx.Done()) })
 		running.Go(func() { trust.Run(ctx, 1) })
 		select {
-		case <-synced: // any earlier, register would delete the APIServices of custom resources
-			register.Run(1, ctx.Done())
+		case <-crdsSynced: // any earlier, register would delete the APIServices of custom resources
+			autoRegister.Run(1, ctx.Done())
 		case <-ctx.Done():
 		}
 
@@ -110,20 +110,20 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 
 // startAggregatorOnDemand builds the aggregator when the first APIService names a Service.
 func (a *aggregation) startAggregatorOnDemand(ctx context.Context, services cache.SharedInformer) error {
-	aggregate := sync.OnceFunc(func() {
+	startOnce := sync.OnceFunc(func() {
 		if err := a.startAggregator(ctx); err != nil {
 			a.server.cfg.Log.Error("cannot serve aggregated APIs", "error", err)
 		}
 	})
 
-	check := func(o any) {
+	startIfRemote := func(o any) {
 		if o.(*apiregistrationv1.APIService).Spec.Service != nil {
-			aggregate()
+			startOnce()
 		}
 	}
 	if _, err := services.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    check,
-		UpdateFunc: func(_, o any) { check(o) },
+		AddFunc:    startIfRemote,
+		UpdateFunc: func(_, o any) { startIfRemote(o) },
 	}); err != nil {
 		return fmt.Errorf("watch APIServices: %w", err)
 	}
@@ -175,24 +175,24 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 		},
 	}
 
-	remote, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.local))
+	aggregator, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.local))
 	if err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
 	}
-	if _, err := remote.PrepareRun(); err != nil {
+	if _, err := aggregator.PrepareRun(); err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
 	}
 
-	remote.GenericAPIServer.RunPostStartHooks(ctx)
+	aggregator.GenericAPIServer.RunPostStartHooks(ctx)
 	// Before it has read all APIServices, the aggregator would hide the groups of this API.
-	for _, complete := range remote.GenericAPIServer.MuxAndDiscoveryCompleteSignals() {
+	for _, complete := range aggregator.GenericAPIServer.MuxAndDiscoveryCompleteSignals() {
 		select {
 		case <-complete:
 		case <-ctx.Done():
 		}
 	}
 
-	a.aggregator.Store(remote)
+	a.aggregator.Store(aggregator)
 	return nil
 }
 

@@ -59,17 +59,17 @@ func newAuthenticator(ca dynamiccertificates.CAContentProvider, t tokenConfig, c
 	getter := serviceaccountgetter.NewGetterFromClient(client, secrets, core.ServiceAccounts().Lister(),
 		core.Pods().Lister(), core.Nodes().Lister(), webhooks.ValidatingWebhookConfigurations().Lister(),
 		webhooks.MutatingWebhookConfigurations().Lister())
-	inSecrets, err := t.newLegacyAuthenticator(getter, client)
+	legacyTokens, err := t.newLegacyAuthenticator(getter, client)
 	if err != nil {
 		return nil, err
 	}
 
 	token := tokenunion.New(serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
-		serviceaccount.NewValidator(getter)), inSecrets)
-	known := group.NewAuthenticatedGroupAdder(union.New(
+		serviceaccount.NewValidator(getter)), legacyTokens)
+	withCredentials := group.NewAuthenticatedGroupAdder(union.New(
 		expiring.wrapAuthenticator(x509.NewDynamic(ca.VerifyOptions, x509.CommonNameUserConversion)),
 		bearertoken.New(token),
 		websocket.NewProtocolAuthenticator(token),
 	))
-	return union.NewFailOnError(known, anonymous.NewAuthenticator(nil)), nil
+	return union.NewFailOnError(withCredentials, anonymous.NewAuthenticator(nil)), nil
 }

@@ -25,13 +25,13 @@ func newAuthorizer(inf informers.SharedInformerFactory) (authorizer.Authorizer, 
 		&rbac.ClusterRoleBindingLister{Lister: v1.ClusterRoleBindings().Lister()},
 	)
 
-	read := awaitRoles(v1.Roles().Informer().HasSynced, v1.RoleBindings().Informer().HasSynced,
+	waitForRoles := awaitRoles(v1.Roles().Informer().HasSynced, v1.RoleBindings().Informer().HasSynced,
 		v1.ClusterRoles().Informer().HasSynced, v1.ClusterRoleBindings().Informer().HasSynced)
 
 	masters := authorizerfactory.NewPrivilegedGroups(user.SystemPrivilegedGroup)
 	all, err := union.New(
 		union.NamedAuthorizer{AuthorizerName: "masters", Authorizer: masters},
-		union.NamedAuthorizer{AuthorizerName: "roles-read", Authorizer: read},
+		union.NamedAuthorizer{AuthorizerName: "roles-read", Authorizer: waitForRoles},
 		union.NamedAuthorizer{AuthorizerName: "rbac", Authorizer: roles},
 	)
 	return all, roles, err

@@ -76,7 +76,7 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 	}
 
 	changed := wake.New()
-	keyOfChange := func(o runtime.Object) (string, error) { // the cache calls it for every event
+	notifyingKeyFunc := func(o runtime.Object) (string, error) { // the cache calls it for every event
 		changed.Notify()
 		return key(o)
 	}
@@ -87,7 +87,7 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 		GroupResource:       cfg.GroupResource,
 		EventsHistoryWindow: cfg.EventsHistoryWindow,
 		ResourcePrefix:      prefix,
-		KeyFunc:             keyOfChange,
+		KeyFunc:             notifyingKeyFunc,
 		NewFunc:             newObject,
 		NewListFunc:         newList,
 		GetAttrsFunc:        attrs,

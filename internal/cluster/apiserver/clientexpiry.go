@@ -42,20 +42,20 @@ func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) 
 			return response, ok, err
 		}
 
-		c := r.TLS.PeerCertificates[0]
-		lifetime := c.NotAfter.Sub(c.NotBefore)
-		if lifetime >= minWarnedLifetime && time.Until(c.NotAfter) < min(e.warnBefore, lifetime/4) {
-			cure := "request a new certificate"
-			if c.Subject.CommonName == adminUser {
-				cure = "copy the cluster's kubeconfig again"
+		cert := r.TLS.PeerCertificates[0]
+		lifetime := cert.NotAfter.Sub(cert.NotBefore)
+		if lifetime >= minWarnedLifetime && time.Until(cert.NotAfter) < min(e.warnBefore, lifetime/4) {
+			advice := "request a new certificate"
+			if cert.Subject.CommonName == adminUser {
+				advice = "copy the cluster's kubeconfig again"
 			}
 
-			text := fmt.Sprintf("the client certificate of %q expires on %s; %s", c.Subject.CommonName,
-				c.NotAfter.UTC().Format(time.DateOnly), cure)
+			text := fmt.Sprintf("the client certificate of %q expires on %s; %s", cert.Subject.CommonName,
+				cert.NotAfter.UTC().Format(time.DateOnly), advice)
 			warning.AddWarning(r.Context(), "", text)
 
 			from, _, _ := net.SplitHostPort(r.RemoteAddr)
-			e.remember(c.SerialNumber.String(), text+" (last used from "+from+")")
+			e.remember(cert.SerialNumber.String(), text+" (last used from "+from+")")
 		}
 		return response, ok, err
 	})

@@ -33,7 +33,7 @@ func (connectREST) NewConnectOptions() (runtime.Object, bool, string) { return n
 // ConnectMethods omits GET, so that permission to read everything does not allow connections.
 func (connectREST) ConnectMethods() []string { return []string{http.MethodPost} }
 
-func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object, to rest.Responder) (http.Handler,
+func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object, responder rest.Responder) (http.Handler,
 	error) {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		err := c.server.Serve(c.running, w, r, request.NamespaceValue(ctx), name)
@@ -50,7 +50,7 @@ func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object,
 		}
 
 		status.Message = err.Error()
-		to.Error(&apierrors.StatusError{ErrStatus: status})
+		responder.Error(&apierrors.StatusError{ErrStatus: status})
 	}), nil
 }
 

@@ -173,12 +173,12 @@ func reservePorts(ctx context.Context, svc *servicestore.REST, ports portallocat
 	}
 
 	for _, s := range list.(*api.ServiceList).Items {
-		held := []int32{s.Spec.HealthCheckNodePort}
+		nodePorts := []int32{s.Spec.HealthCheckNodePort}
 		for _, p := range s.Spec.Ports {
-			held = append(held, p.NodePort)
+			nodePorts = append(nodePorts, p.NodePort)
 		}
 
-		for _, port := range held {
+		for _, port := range nodePorts {
 			// A port may be allocated twice, for TCP and UDP. A port outside the range stays valid, because the range
 			// may have been changed.
 			err := ports.Allocate(int(port))

@@ -55,11 +55,11 @@ func (d *lazyCRDs) activate(kind schema.GroupResource, s storage.Interface) {
 	wait.PollUntilContextTimeout(context.Background(), time.Millisecond, time.Second, true,
 		func(context.Context) (bool, error) { return s.ReadinessCheck() == nil, nil }) // a timeout is harmless
 
-	awake := d.activatedChan(kind)
+	activated := d.activatedChan(kind)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !isClosed(awake) {
-		close(awake)
+	if !isClosed(activated) {
+		close(activated)
 	}
 }
 
@@ -154,7 +154,7 @@ func (d *lazyCRDs) serveEmptyWatch(
 ) {
 	// Send bookmarks, because a reflector treats a short watch without any event as a failure, and backs off.
 	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyVersion}}
-	send := func() {
+	sendBookmark := func() {
 		if r.URL.Query().Get("allowWatchBookmarks") == "true" {
 			json.NewEncoder(w).Encode(metav1.WatchEvent{
 				Type:   string(watch.Bookmark),
@@ -167,7 +167,7 @@ func (d *lazyCRDs) serveEmptyWatch(
 		bookmark.Annotations = map[string]string{metav1.InitialEventsAnnotationKey: "true"}
 	}
 
-	send()
+	sendBookmark()
 	var timeout <-chan time.Time
 	if limit, _ := time.ParseDuration(r.URL.Query().Get("timeoutSeconds") + "s"); limit > 0 {
 		timeout = time.After(limit)
@@ -176,7 +176,7 @@ func (d *lazyCRDs) serveEmptyWatch(
 	select {
 	case <-activated:
 		bookmark.Annotations = nil
-		send()
+		sendBookmark()
 	case <-timeout:
 	case <-d.stopping:
 	case <-r.Context().Done():

@@ -145,7 +145,7 @@ func acceptsProtobuf(r *http.Request) bool {
 }
 
 // encode builds a document in the format that the client accepts.
-func (d *openAPIServer) encode(r *http.Request, version string, binary func([]byte) ([]byte, error),
+func (d *openAPIServer) encode(r *http.Request, version string, toProtobuf func([]byte) ([]byte, error),
 	build func() (any, error)) encodedDocument {
 	d.building.Lock()
 	defer d.building.Unlock()
@@ -160,6 +160,6 @@ func (d *openAPIServer) encode(r *http.Request, version string, binary func([]by
 		return encodedDocument{"application/json", data, err}
 	}
 
-	data, err = binary(data)
+	data, err = toProtobuf(data)
 	return encodedDocument{"application/com.github.proto-openapi.spec." + version + ".v1.0+protobuf", data, err}
 }

@@ -19,24 +19,24 @@ import (
 func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[string]openAPIDocument {
 	crds, _ := lister.List(labels.Everything()) // a lister has no errors
 	type groupVersion struct{ group, version string }
-	members := map[groupVersion]map[string]*apiextensionsv1.CustomResourceDefinition{}
+	crdsByVersion := map[groupVersion]map[string]*apiextensionsv1.CustomResourceDefinition{}
 	for _, crd := range crds {
 		for _, v := range crd.Spec.Versions {
 			gv := groupVersion{crd.Spec.Group, v.Name}
 			if isEstablishedVersion(crd, v.Name) {
-				if members[gv] == nil {
-					members[gv] = map[string]*apiextensionsv1.CustomResourceDefinition{}
+				if crdsByVersion[gv] == nil {
+					crdsByVersion[gv] = map[string]*apiextensionsv1.CustomResourceDefinition{}
 				}
-				members[gv][crd.Name] = crd
+				crdsByVersion[gv][crd.Name] = crd
 			}
 		}
 	}
 
 	all := map[string]openAPIDocument{}
-	for gv, named := range members {
+	for gv, crdsByName := range crdsByVersion {
 		var sorted []*apiextensionsv1.CustomResourceDefinition
-		for _, name := range slices.Sorted(maps.Keys(named)) {
-			sorted = append(sorted, named[name])
+		for _, name := range slices.Sorted(maps.Keys(crdsByName)) {
+			sorted = append(sorted, crdsByName[name])
 		}
 		all["apis/"+gv.group+"/"+gv.version] = customDocument(sorted, gv.version)
 	}

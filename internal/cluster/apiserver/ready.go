@@ -10,14 +10,14 @@ import (
 // WaitReady waits until /readyz succeeds and the system's Services exist. If ctx ends before, the error names what is
 // missing.
 func (s *Server) WaitReady(ctx context.Context) error {
-	var waiting []string
+	var lastPending []string
 	for {
-		now := s.PendingChecks(ctx)
-		if len(now) == 0 {
+		pending := s.PendingChecks(ctx)
+		if len(pending) == 0 {
 			return nil
 		}
-		if ctx.Err() == nil || waiting == nil { // the end of ctx would hide the last cause
-			waiting = now
+		if ctx.Err() == nil || lastPending == nil { // the end of ctx would hide the last cause
+			lastPending = pending
 		}
 
 		select {
@@ -25,7 +25,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 		case <-s.done:
 			return fmt.Errorf("the API ended before it was ready: %w", s.err)
 		case <-ctx.Done():
-			return fmt.Errorf("the API waits for %s: %w", strings.Join(waiting, ", "), context.Cause(ctx))
+			return fmt.Errorf("the API waits for %s: %w", strings.Join(lastPending, ", "), context.Cause(ctx))
 		}
 	}
 }

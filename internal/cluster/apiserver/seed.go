@@ -65,7 +65,7 @@ type seeder struct {
 
 // seed writes the objects that do not exist yet. It writes them in one transaction, because creating some 190 objects
 // through the API would take most of a second. newPolicy reports whether the stored policy is that of another release.
-func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
+func (s seeder) seed(ctx context.Context) (policyOutdated bool, err error) {
 	policy := bootstrapPolicy()
 	objects := append(s.initialObjects(), policy.seedObjects()...)
 	lookups := []clientv3.Op{clientv3.OpGet(policyKey), clientv3.OpGet(storageClassKey, clientv3.WithCountOnly())}
@@ -79,10 +79,10 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	}
 
 	var writes []clientv3.Op
-	if known := found.Responses[0].GetResponseRange().Kvs; len(known) == 0 {
+	if storedPolicy := found.Responses[0].GetResponseRange().Kvs; len(storedPolicy) == 0 {
 		writes = append(writes, clientv3.OpPut(policyKey, policy.fingerprint()))
 	} else {
-		newPolicy = string(known[0].Value) != policy.fingerprint()
+		policyOutdated = string(storedPolicy[0].Value) != policy.fingerprint()
 	}
 
 	hadClass := found.Responses[1].GetResponseRange().Count > 0
@@ -107,7 +107,7 @@ func (s seeder) seed(ctx context.Context) (newPolicy bool, err error) {
 	if _, err := s.etcd.Txn(ctx).Then(writes...).Commit(); err != nil {
 		return false, fmt.Errorf("write the cluster's first objects: %w", err)
 	}
-	return newPolicy, s.checkServiceCIDRs(ctx)
+	return policyOutdated, s.checkServiceCIDRs(ctx)
 }
 
 // checkServiceCIDRs refuses ranges of ClusterIPs that differ from those with which the instance was created. Existing
@@ -218,7 +218,7 @@ func (s seeder) initialObjects() []seedObject {
 
 // defaultStorageClass returns the class for claims that name none. Its name is the same as in kind and minikube.
 func defaultStorageClass() *storagev1.StorageClass {
-	later := storagev1.VolumeBindingWaitForFirstConsumer
+	bindingMode := storagev1.VolumeBindingWaitForFirstConsumer
 	expands := true
 	return &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{
@@ -226,7 +226,7 @@ func defaultStorageClass() *storagev1.StorageClass {
 			Annotations: map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"},
 		},
 		Provisioner:          localpv.Provisioner,
-		VolumeBindingMode:    &later,
+		VolumeBindingMode:    &bindingMode,
 		AllowVolumeExpansion: &expands,
 	}
 }

@@ -77,8 +77,8 @@ var cachedResources = sets.New(
 
 // customOptions configures how custom resources are stored: unchanged, as JSON.
 type customOptions struct {
-	store   *store.Store
-	dormant *lazyCRDs
+	store    *store.Store
+	lazyCRDs *lazyCRDs
 }
 
 // GetRESTOptions implements generic.RESTOptionsGetter.
@@ -90,7 +90,7 @@ func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object)
 		s, destroy, err := storageBackend{o.store}.newCachedStorage(cfg, prefix, key, newObject,
 			newList, attrs, triggers, indexers)
 		if err == nil {
-			go o.dormant.activate(gr, s)
+			go o.lazyCRDs.activate(gr, s)
 		}
 		return s, destroy, err
 	}

@@ -99,12 +99,12 @@ func (s Source) listNodeMetrics(
 	summaries := s.fetchSummaries(ctx, names)
 	for _, n := range nodes {
 		if summary := summaries[n.Name]; summary != nil {
-			if use, at, ok := toResourceList(summary.Node.CPU, summary.Node.Memory); ok {
+			if usage, sampledAt, ok := toResourceList(summary.Node.CPU, summary.Node.Memory); ok {
 				found = append(found, &metrics.NodeMetrics{
 					ObjectMeta: metricsMeta(n.ObjectMeta),
-					Timestamp:  at,
+					Timestamp:  sampledAt,
 					Window:     sampleWindow,
-					Usage:      use,
+					Usage:      usage,
 				})
 			}
 		}
@@ -184,14 +184,14 @@ func podMetrics(pod *v1.Pod, s *stats.Summary) *metrics.PodMetrics {
 
 	m := &metrics.PodMetrics{ObjectMeta: metricsMeta(pod.ObjectMeta), Window: sampleWindow}
 	for _, c := range s.Pods[i].Containers {
-		use, at, ok := toResourceList(c.CPU, c.Memory)
+		usage, sampledAt, ok := toResourceList(c.CPU, c.Memory)
 		if !ok {
 			continue
 		}
-		if m.Timestamp.IsZero() || at.Before(&m.Timestamp) {
-			m.Timestamp = at
+		if m.Timestamp.IsZero() || sampledAt.Before(&m.Timestamp) {
+			m.Timestamp = sampledAt
 		}
-		m.Containers = append(m.Containers, metrics.ContainerMetrics{Name: c.Name, Usage: use})
+		m.Containers = append(m.Containers, metrics.ContainerMetrics{Name: c.Name, Usage: usage})
 	}
 
 	if len(m.Containers) == 0 {

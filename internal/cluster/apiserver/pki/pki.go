@@ -172,22 +172,22 @@ func (a *Authority) ensureCert(name string, t *x509.Certificate) (KeyPair, error
 }
 
 // readOrIssue returns the stored pair if it still matches t, and otherwise issues a new one.
-func (a *Authority) readOrIssue(name string, t *x509.Certificate) (KeyPair, error) {
+func (a *Authority) readOrIssue(name string, template *x509.Certificate) (KeyPair, error) {
 	p, old, _, err := a.readPair(name)
-	if err == nil && a.isReusable(old, t) {
+	if err == nil && a.isReusable(old, template) {
 		return p, nil
 	}
 
-	t.NotAfter = a.notAfter(a.Lifetime)
-	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(t.NotAfter) {
-		t.NotAfter = old.NotAfter // it must still be valid when the clock is corrected
+	template.NotAfter = a.notAfter(a.Lifetime)
+	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(template.NotAfter) {
+		template.NotAfter = old.NotAfter // it must still be valid when the clock is corrected
 	}
 
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("make the key %s: %w", name, err)
 	}
-	return a.issue(name, t, key)
+	return a.issue(name, template, key)
 }
 
 func (a *Authority) isReusable(old, want *x509.Certificate) bool {
@@ -203,22 +203,22 @@ func (a *Authority) isReusable(old, want *x509.Certificate) bool {
 		slices.EqualFunc(old.IPAddresses, want.IPAddresses, net.IP.Equal)
 }
 
-func (a *Authority) issue(name string, t *x509.Certificate, key crypto.Signer) (KeyPair, error) {
+func (a *Authority) issue(name string, template *x509.Certificate, key crypto.Signer) (KeyPair, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("choose a serial number: %w", err)
 	}
 
-	t.SerialNumber = serial
-	t.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
+	template.SerialNumber = serial
+	template.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
 	parent := a.cert
 	signer := a.key
-	if t.IsCA {
-		parent = t
+	if template.IsCA {
+		parent = template
 		signer = key
 	}
 
-	der, err := x509.CreateCertificate(rand.Reader, t, parent, key.Public(), signer)
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("issue the certificate %s: %w", name, err)
 	}

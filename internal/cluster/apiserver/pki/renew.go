@@ -30,9 +30,9 @@ func (a *Authority) Renew() (renewed bool, err error) {
 	}
 	for name, v := range a.issued.Range {
 		if old := v.(issuedCert); a.needsRenewal(old.tls.Leaf) {
-			_, failed := a.ensureCert(name.(string), old.template)
-			renewed = renewed || failed == nil
-			err = errors.Join(err, failed)
+			_, issueErr := a.ensureCert(name.(string), old.template)
+			renewed = renewed || issueErr == nil
+			err = errors.Join(err, issueErr)
 		}
 	}
 	return renewed, err

@@ -22,13 +22,13 @@ import (
 // checkLog checks that the log is not older than the database, before etcd truncates a log that seems to end in an
 // unfinished write. If entries that the database already contains are missing in the log, etcd would start but never
 // become ready. checkLog also adds a snapshot to a log that would take too much memory.
-func checkLog(data string, log *zap.Logger) error {
-	walDir := filepath.Join(data, "member", "wal")
+func checkLog(dataDir string, log *zap.Logger) error {
+	walDir := filepath.Join(dataDir, "member", "wal")
 	if _, err := os.Stat(walDir); errors.Is(err, fs.ErrNotExist) {
 		return nil // the first start
 	}
 
-	saved, err := savedIndex(filepath.Join(data, "member", "snap", "db"))
+	saved, err := savedIndex(filepath.Join(dataDir, "member", "snap", "db"))
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func checkLog(data string, log *zap.Logger) error {
 	}
 
 	if logged.redundant > maxRedundantLogBytes {
-		if err := writeSnapshot(data, saved, logged, log); err != nil {
+		if err := writeSnapshot(dataDir, saved, logged, log); err != nil {
 			return fmt.Errorf("write a snapshot: %w", err)
 		}
 	}

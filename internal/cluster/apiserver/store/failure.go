@@ -65,26 +65,26 @@ func (u unreadableError) Unwrap() error { return u.error }
 // explainError adds to an error what the user can do about it. It searches the error's text, because etcd sometimes
 // keeps a system error only as text.
 func explainError(dir string, err error) error {
-	is := func(causes ...unix.Errno) bool {
+	mentions := func(causes ...unix.Errno) bool {
 		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })
 	}
 
 	const again = "and start again, nothing saved is lost"
 	_, damaged := errors.AsType[unreadableError](err)
 	switch {
-	case is(unix.ENOSPC, unix.EDQUOT):
+	case mentions(unix.ENOSPC, unix.EDQUOT):
 		return fmt.Errorf("%w; free space in %s %s: %w", ErrDiskFull, dir, again, err)
-	case is(unix.EROFS):
+	case mentions(unix.EROFS):
 		return fmt.Errorf("%w; mount %s writable %s: %w", ErrReadOnly, dir, again, err)
-	case is(unix.EACCES, unix.EPERM):
+	case mentions(unix.EACCES, unix.EPERM):
 		return fmt.Errorf("root may not use %s; make root its owner again: %w", dir, err)
-	case is(unix.EMFILE, unix.ENFILE):
+	case mentions(unix.EMFILE, unix.ENFILE):
 		return fmt.Errorf("minato may open no more files; raise the limit (ulimit -n, LimitNOFILE=) %s: %w", again, err)
-	case is(unix.ENOMEM):
+	case mentions(unix.ENOMEM):
 		return fmt.Errorf("there is not enough memory; free some %s: %w", again, err)
-	case is(unix.EIO):
+	case mentions(unix.EIO):
 		return fmt.Errorf("the disk of %s has failed; see `dmesg`, and start again when it works: %w", dir, err)
-	case damaged && !is(unix.EAGAIN, unix.EINTR, unix.EBUSY, unix.EFBIG):
+	case damaged && !mentions(unix.EAGAIN, unix.EINTR, unix.EBUSY, unix.EFBIG):
 		return fmt.Errorf("%w; restore a backup with `minato restore FILE --force`, or delete the instance "+
 			"(nothing in %s was changed): %w", ErrCorrupt, dir, err)
 	}

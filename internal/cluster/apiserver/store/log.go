@@ -12,7 +12,7 @@ import (
 // the process are logged as errors. All others are logged at level debug, because etcd retries after its errors or also
 // returns them to its callers.
 func newLog(log *slog.Logger, f *fatalErrorHook) *zap.Logger {
-	to := func(level slog.Level, fatal bool) zapcore.Core {
+	newCore := func(level slog.Level, fatal bool) zapcore.Core {
 		writer := zapcore.AddSync(slog.NewLogLogger(log.Handler(), level).Writer())
 		encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"})
 		enabled := func(l zapcore.Level) bool {
@@ -22,6 +22,6 @@ func newLog(log *slog.Logger, f *fatalErrorHook) *zap.Logger {
 		return zapcore.NewCore(encoder, writer, zap.LevelEnablerFunc(enabled))
 	}
 
-	return zap.New(zapcore.NewTee(to(slog.LevelDebug, false), to(slog.LevelError, true)), zap.WithFatalHook(f),
+	return zap.New(zapcore.NewTee(newCore(slog.LevelDebug, false), newCore(slog.LevelError, true)), zap.WithFatalHook(f),
 		zap.WithPanicHook(f))
 }

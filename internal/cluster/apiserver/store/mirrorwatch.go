@@ -26,12 +26,12 @@ func (w mirrorWatcher) RequestProgress(context.Context) error {
 func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv3.OpOption) clientv3.WatchChan {
 	op := clientv3.OpGet(key, options...)
 	answers := make(chan clientv3.WatchResponse)
-	at := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
+	position := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
 	go func() { // ends with ctx
 		defer close(answers)
 
 		for {
-			answer, wait := w.m.nextResponse(at)
+			answer, wait := w.m.nextResponse(position)
 			send := answers
 			if wait != nil {
 				send = nil

@@ -128,12 +128,12 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 		}
 	}
 
-	least, err := loadMinQuota(h.dir, h.sizeInUse())
+	savedMinQuota, err := loadMinQuota(h.dir, h.sizeInUse())
 	if err != nil {
 		return err
 	}
 
-	h.meter.quota = max(quota, least)
+	h.meter.quota = max(quota, savedMinQuota)
 	h.meter.ceiling = max(h.meter.quota, h.sizeInUse()) * 5 / 4
 	h.stepBytes = min(h.meter.quota/8, maxCompactStepBytes)
 	return h.enforceQuota(ctx, recheckIfShrunk)

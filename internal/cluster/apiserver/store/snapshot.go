@@ -27,8 +27,8 @@ const maxRedundantLogBytes = 2 * maxCompactStepBytes
 // writeSnapshot takes a snapshot of a stopped etcd at the entry saved, because etcd loads all entries after the newest
 // snapshot into memory. It deletes no entry, and keeps etcd's own order: the database, the snapshot's file, and then
 // the record in the log. A power cut thus leaves at most a file or an unfinished record, which etcd ignores.
-func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger) error {
-	dir := filepath.Join(data, "member", "snap")
+func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Logger) error {
+	dir := filepath.Join(dataDir, "member", "snap")
 	members, err := syncedMembers(filepath.Join(dir, "db"))
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func writeSnapshot(data string, saved uint64, logged logSummary, log *zap.Logger
 		return err
 	}
 
-	walDir := filepath.Join(data, "member", "wal")
+	walDir := filepath.Join(dataDir, "member", "wal")
 	record := &walpb.Snapshot{Index: &saved, Term: &logged.savedTerm, ConfState: &voters}
 
 	// etcd ignores a snapshot beyond the commit index, which it writes lazily. An entry in the database is committed.
