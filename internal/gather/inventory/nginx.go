@@ -30,14 +30,14 @@ func (c *collector) addClass(o *networkingv1.IngressClass) {
 // ConfigMap.
 func (c *collector) setIngresses(b *source.Batch) {
 	ingresses := c.convertIngresses()
-	others := map[string]bool{}
+	otherClasses := map[string]bool{}
 	for _, i := range ingresses {
 		if i.Class != "" && c.nginxClasses[i.Class] == nil {
-			others[i.Class+"=none"] = true
+			otherClasses[i.Class+"=none"] = true
 		}
 	}
 
-	b.Restrictions.TakeOverConfigMap = strings.Join(slices.Collect(maps.Keys(others)), ",")
+	b.Restrictions.TakeOverConfigMap = strings.Join(slices.Collect(maps.Keys(otherClasses)), ",")
 	b.IngressClasses.Replace(slices.Collect(maps.Values(c.nginxClasses)))
 	b.Ingresses.Replace(ingresses)
 }

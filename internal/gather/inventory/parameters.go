@@ -38,22 +38,22 @@ func (c *collector) setIngressClassParameters(ctx context.Context, b *source.Bat
 }
 
 func (c *collector) setGatewayParameters(ctx context.Context, b *source.Batch) {
-	a := &c.gateways
-	for _, o := range slices.SortedFunc(maps.Keys(a.objects), model.ObjectRef.Compare) {
-		if o.Kind != model.KindGateway || !a.belongsToMinato(o) {
+	gateways := &c.gateways
+	for _, o := range slices.SortedFunc(maps.Keys(gateways.objects), model.ObjectRef.Compare) {
+		if o.Kind != model.KindGateway || !gateways.belongsToMinato(o) {
 			continue
 		}
 
-		class := a.spec(gatewayClassRef(a.spec(o).stringField("gatewayClassName")))
+		class := gateways.spec(gatewayClassRef(gateways.spec(o).stringField("gatewayClassName")))
 		classParameters := class.nestedObject("parametersRef").asObjectRef("", "")
-		gatewayParameters := a.spec(o).nestedObject("infrastructure", "parametersRef").asObjectRef("", o.Namespace)
+		gatewayParameters := gateways.spec(o).nestedObject("infrastructure", "parametersRef").asObjectRef("", o.Namespace)
 		for _, ref := range []model.ObjectRef{classParameters, gatewayParameters} {
 			configMap, unseenReason := c.readParameters(ctx, ref)
 			if configMap != nil {
 				b.GatewayConfigMaps.Set(source.ConvertCAConfigMap(configMap))
 			}
 			if unseenReason != "" {
-				a.addAssumptionf(o, "the parameters of %s in %s: %s", o, ref, unseenReason)
+				gateways.addAssumptionf(o, "the parameters of %s in %s: %s", o, ref, unseenReason)
 			}
 		}
 	}

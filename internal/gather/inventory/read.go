@@ -24,18 +24,18 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 		return nil, fmt.Errorf("connect to the cluster's API: %w", err)
 	}
 
-	a := newAccountReader(ctx, kube.ClientReader(client), namespaces)
-	c := newCollector(a, &podlookup.Lookup{Ctx: ctx, Client: client}, a.unseenReason)
-	c.UnseenReason = a.missingPermission
+	account := newAccountReader(ctx, kube.ClientReader(client), namespaces)
+	c := newCollector(account, &podlookup.Lookup{Ctx: ctx, Client: client}, account.unseenReason)
+	c.UnseenReason = account.missingPermission
 	var running sync.WaitGroup
 	defer running.Wait()
 
 	running.Go(func() { c.KubeProxyConfig, _ = kube.KubeProxyConfig(ctx, client) }) // many clusters have none
-	if err := c.load(ctx, func(b *source.Batch) { c.dropPartialData(b, a) }); err != nil {
+	if err := c.load(ctx, func(b *source.Batch) { c.dropPartialData(b, account) }); err != nil {
 		return nil, err
 	}
 
-	if !a.canReadServices("") && len(c.LimitedToNamespaces) == 0 {
+	if !account.canReadServices("") && len(c.LimitedToNamespaces) == 0 {
 		namespace := append(namespaces, corev1.NamespaceDefault)[0]
 		return nil, fmt.Errorf("this account may not list services and endpointslices in namespace %s; choose another "+
 			"namespace with -n, or let an administrator run: kubectl -n %[1]s create rolebinding NAME --clusterrole=view "+
@@ -46,23 +46,23 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 
 // dropPartialData removes or replaces data that the account could read only in part, because a missing object would
 // look like a misconfiguration.
-func (c *collector) dropPartialData(b *source.Batch, a *accountReader) {
-	c.ForbiddenResources = slices.Sorted(maps.Keys(a.allowedNamespaces))
-	visible := slices.DeleteFunc(slices.Clone(a.namespaces), func(n string) bool { return !a.canReadServices(n) })
-	if !a.canReadServices("") {
+func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
+	c.ForbiddenResources = slices.Sorted(maps.Keys(account.allowedNamespaces))
+	visible := slices.DeleteFunc(slices.Clone(account.namespaces), func(n string) bool { return !account.canReadServices(n) })
+	if !account.canReadServices("") {
 		c.LimitedToNamespaces = visible
 		c.Pods.Namespaces = visible
 		b.Services.Replace(slices.DeleteFunc(b.Services.Sorted(),
-			func(s *source.ServiceObject) bool { return !a.canReadServices(s.Name.Namespace) }))
+			func(s *source.ServiceObject) bool { return !account.canReadServices(s.Name.Namespace) }))
 	}
 
-	if !a.canRead(source.NodeKind.Resource, "") {
+	if !account.canRead(source.NodeKind.Resource, "") {
 		b.Nodes.Replace(guessNodes(b.EndpointSlices.Sorted(), c.Pods, visible))
 	}
-	if !a.canRead(source.ConfigMapKind.Resource, "") {
+	if !account.canRead(source.ConfigMapKind.Resource, "") {
 		b.CustomDNSConfigs.Replace(nil) // useless without the Corefile
 	}
-	if !a.canRead(source.IngressClassKind.Resource, "") {
+	if !account.canRead(source.IngressClassKind.Resource, "") {
 		c.Classes = nil
 	}
 	if slices.ContainsFunc(c.ForbiddenResources, IsMetalLBResource) {

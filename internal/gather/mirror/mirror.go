@@ -157,13 +157,13 @@ func (m *Mirror) sortedStores() []*store {
 // storeFor returns the store for a kind and namespace, and waits for its initial list. If that list was forbidden, it
 // is retried after MaxAge; after any other error, at the next call.
 func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) (*store, error) {
-	s := scope{k.Resource, namespace}
+	key := scope{k.Resource, namespace}
 	m.mu.Lock()
-	c := m.stores[s]
+	c := m.stores[key]
 	if c == nil {
 		api := kube.NewResourceClient(m.watchClient, k, source.Query{Namespace: namespace})
-		c = &store{scope: s, api: api, generation: &m.generation, listed: make(chan struct{})}
-		m.stores[s] = c
+		c = &store{scope: key, api: api, generation: &m.generation, listed: make(chan struct{})}
+		m.stores[key] = c
 		go m.runStore(c)
 	}
 	m.mu.Unlock()

@@ -47,28 +47,28 @@ func (p *Lookup) Add(objects ...runtime.Object) {
 		}
 	}
 
-	h := p.preloaded
+	index := p.preloaded
 	for _, o := range objects {
 		switch o := o.(type) {
 		case *corev1.Pod:
 			pod := kube.ConvertPod(o)
-			h.addPod(pod)
+			index.addPod(pod)
 			p.samples.add(o, pod)
 		case *corev1.ConfigMap:
-			h.configMaps[model.NameOf(o)] = o
+			index.configMaps[model.NameOf(o)] = o
 		case *corev1.Namespace:
-			h.namespaceLabels[o.Name] = kube.NamespaceLabels(o)
+			index.namespaceLabels[o.Name] = kube.NamespaceLabels(o)
 		case *discoveryv1.EndpointSlice:
-			if h.sliceOwners[o.Namespace] == nil {
-				h.sliceOwners[o.Namespace] = map[string]string{}
+			if index.sliceOwners[o.Namespace] == nil {
+				index.sliceOwners[o.Namespace] = map[string]string{}
 			}
-			h.sliceOwners[o.Namespace][o.Name] = o.Labels[discoveryv1.LabelServiceName]
+			index.sliceOwners[o.Namespace][o.Name] = o.Labels[discoveryv1.LabelServiceName]
 		case *networkingv1.NetworkPolicy:
 			policy, err := kube.ConvertNetworkPolicy(o)
 			p.err = errors.Join(p.err, err)
 			if err == nil {
-				h.policies[o.Namespace] = append(h.policies[o.Namespace], policy)
-				h.policies[""] = append(h.policies[""], policy)
+				index.policies[o.Namespace] = append(index.policies[o.Namespace], policy)
+				index.policies[""] = append(index.policies[""], policy)
 			}
 		default:
 			p.addWebhooks(o)

@@ -73,20 +73,20 @@ func (c *copier) copyChart(from, to string) error {
 	locked := readMetadata(to, "Chart.lock").Dependencies
 	done := map[Chart]bool{}
 	vendored, _ := os.ReadDir(filepath.Join(to, "charts")) // most charts have no such directory
-	for i, d := range wanted {
-		if done[d] || d.Repository == "" || isVendored(d, vendored) {
+	for i, dep := range wanted {
+		if done[dep] || dep.Repository == "" || isVendored(dep, vendored) {
 			continue
 		}
 
-		done[d] = true
+		done[dep] = true
 		for _, l := range locked {
-			if l.Name == d.Name && versionSatisfies(l.Version, d.Version) {
-				d.Version = l.Version
+			if l.Name == dep.Name && versionSatisfies(l.Version, dep.Version) {
+				dep.Version = l.Version
 			}
 		}
 
 		target := filepath.Join(to, "charts", fmt.Sprint("dependency-", i))
-		if err := c.copyDependency(d, from, target); err != nil {
+		if err := c.copyDependency(dep, from, target); err != nil {
 			return err
 		}
 	}
