@@ -40,13 +40,13 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
 	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(configMap *corev1.ConfigMap) error {
 		text := configMap.Data[kubeadm.ConfigMapKey]
-		original, changedByUs := configMap.Annotations[savedKey]
+		original, disabledBySwitch := configMap.Annotations[savedKey]
 		if !disabled {
 			delete(configMap.Annotations, savedKey)
 		}
 
 		edited, err := kubeadm.SetDisabled(text, addon, disabled)
-		originalDisabled, _ := kubeadm.SetDisabled(original, addon, true)
+		textAfterSwitch, _ := kubeadm.SetDisabled(original, addon, true)
 		switch {
 		case err != nil: // the cluster works without the edit
 			a.logf("warning: %v", err)
@@ -55,11 +55,11 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 			return nil
 		case disabled:
 			setAnnotation(configMap, savedKey, text)
-		case !changedByUs:
+		case !disabledBySwitch:
 			a.logf("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it",
 				component, kubeadm.ConfigMapName)
 			return nil
-		case originalDisabled == text: // not edited since the switch
+		case textAfterSwitch == text: // not edited since the switch
 			edited = original
 		}
 

@@ -143,8 +143,8 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 		return err
 	}
 
-	for _, d := range b.sets {
-		if err := b.markPodsCurrent(ctx, d); err != nil {
+	for _, set := range b.sets {
+		if err := b.markPodsCurrent(ctx, set); err != nil {
 			return err
 		}
 	}

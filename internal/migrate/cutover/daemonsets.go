@@ -173,15 +173,15 @@ func (s *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.Da
 // podsOnNode returns the workload's pods on a node. Agent pods whose command differs from their DaemonSet's template
 // are returned as outdated, and all other pods as current.
 func (p *proxyWorkload) podsOnNode(ctx context.Context, node string) (current, outdated []corev1.Pod, err error) {
-	for _, d := range p.sets {
-		pods, err := p.listPods(ctx, d.Namespace, d.Spec.Selector, node)
+	for _, set := range p.sets {
+		pods, err := p.listPods(ctx, set.Namespace, set.Spec.Selector, node)
 		if err != nil {
 			return nil, nil, err
 		}
 
 		for _, pod := range pods {
 			isOutdated := p.name == preflight.AgentName &&
-				!slices.Equal(pod.Spec.Containers[0].Command, d.Spec.Template.Spec.Containers[0].Command)
+				!slices.Equal(pod.Spec.Containers[0].Command, set.Spec.Template.Spec.Containers[0].Command)
 			if isOutdated {
 				outdated = append(outdated, pod)
 			} else {

@@ -269,10 +269,10 @@ func restoreReplicas(deployment *appsv1.Deployment) error {
 // restoreReplicasOr returns a variant of restoreReplicas that gives fallback replicas to a stopped Deployment without a
 // saved count.
 func restoreReplicasOr(fallback int32) func(*appsv1.Deployment) error {
-	return func(o *appsv1.Deployment) error {
-		if preflight.Replicas(o) == 0 {
-			saveReplicas(o, fallback)
+	return func(deployment *appsv1.Deployment) error {
+		if preflight.Replicas(deployment) == 0 {
+			saveReplicas(deployment, fallback)
 		}
-		return restoreReplicas(o)
+		return restoreReplicas(deployment)
 	}
 }

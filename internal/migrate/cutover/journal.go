@@ -108,8 +108,8 @@ func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journ
 
 // removeEntry removes a unit's entry from the journal. If reverted is true, minato no longer serves the unit, so the
 // uninstall guard and the proxy's recorded image are removed too.
-func (j journal) removeEntry(ctx context.Context, unit migrationUnit, reverted bool) error {
-	if reverted {
+func (j journal) removeEntry(ctx context.Context, unit migrationUnit, removeGuard bool) error {
+	if removeGuard {
 		if err := j.removeUninstallGuard(ctx, unit); err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (j journal) removeEntry(ctx context.Context, unit migrationUnit, reverted b
 
 	return j.updateConfigMap(ctx, func(data map[string]string) {
 		delete(data, preflight.JournalKey(unit.component, unit.class))
-		if reverted && unit.component == preflight.Proxy {
+		if removeGuard && unit.component == preflight.Proxy {
 			delete(data, preflight.JournalImageKey)
 		}
 	})

@@ -39,11 +39,11 @@ func (m *migrator) planProxy() (plan, error) {
 		name:        preflight.AgentName,
 		cleanupFlag: "--cleanup",
 	}
-	for _, d := range cluster.Agents() {
-		if slices.Contains(cluster.AgentComponents(d), preflight.Proxy) {
-			agents.sets = append(agents.sets, d)
-			if !preflight.IsStopped(d) {
-				agents.keptComponents = cluster.NonProxyComponents(d)
+	for _, set := range cluster.Agents() {
+		if slices.Contains(cluster.AgentComponents(set), preflight.Proxy) {
+			agents.sets = append(agents.sets, set)
+			if !preflight.IsStopped(set) {
+				agents.keptComponents = cluster.NonProxyComponents(set)
 			}
 		}
 	}

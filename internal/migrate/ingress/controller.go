@@ -118,14 +118,14 @@ func (rp *replacement) checkServices(c *ControllerCheck) {
 // nonstandardPorts describes the ports that forward to HTTP, HTTPS or a stream, but have a different number than in
 // minato's chart. It returns "" if there are none.
 func (rp *replacement) nonstandardPorts(ports []installation.Port) string {
-	usual := map[int32]int32{rp.HTTPPort: 80, rp.HTTPSPort: 443}
+	chartPortByTarget := map[int32]int32{rp.HTTPPort: 80, rp.HTTPSPort: 443}
 	for _, stream := range rp.proxyConfig().Streams {
-		usual[int32(stream.Port)] = int32(stream.Port)
+		chartPortByTarget[int32(stream.Port)] = int32(stream.Port)
 	}
 
 	var odd []string
 	for _, p := range ports {
-		if number, served := usual[p.Target]; served && p.Number != number {
+		if number, served := chartPortByTarget[p.Target]; served && p.Number != number {
 			odd = append(odd, fmt.Sprintf("%d for %d", p.Number, number))
 		}
 	}
@@ -166,12 +166,12 @@ func (rp *replacement) objectsToKeep() (objects []string) {
 		}
 	}
 
-	protects := ""
+	accessControlNote := ""
 	if len(c.AccessControlKeys) > 0 {
-		protects = ", whose keys protect Ingresses: " + strings.Join(c.AccessControlKeys, ", ")
+		accessControlNote = ", whose keys protect Ingresses: " + strings.Join(c.AccessControlKeys, ", ")
 	}
 
-	keep("ConfigMap", c.ConfigMap, protects)
+	keep("ConfigMap", c.ConfigMap, accessControlNote)
 	for _, name := range c.ReferencedConfigMaps {
 		keep("ConfigMap", name, "")
 	}

@@ -32,32 +32,32 @@ type CutoverImpact struct {
 
 // CheckCutover reports which Ingresses a cutover would harm. Unlike Check, it uses the actual settings of the installed
 // pods.
-func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v CutoverImpact, err error) {
+func CheckCutover(ctx context.Context, client kube.API, move Cutover) (impact CutoverImpact, err error) {
 	cluster, err := installation.FromCluster(ctx, client)
 	if err != nil {
-		return v, err
+		return impact, err
 	}
 
 	index := slices.IndexFunc(cluster.Controllers, func(c *installation.Controller) bool { return c.Name == move.From })
 	if index < 0 {
-		return v, fmt.Errorf("%s no longer runs ingress-nginx", move.From)
+		return impact, fmt.Errorf("%s no longer runs ingress-nginx", move.From)
 	}
 
 	preview, err := cluster.Preview(ctx, move.Class, move.Policy)
 	if err != nil {
-		return v, err
+		return impact, err
 	}
 
-	s := replacement{Controller: cluster.Controllers[index], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
+	rp := replacement{Controller: cluster.Controllers[index], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
 	for _, i := range cluster.Ingresses {
-		servedToday := s.Ingresses[i.Name] != nil
+		servedToday := rp.Ingresses[i.Name] != nil
 		switch {
-		case s.takesOver(i) && s.failsClosed(i):
-			v.FailClosed = append(v.FailClosed, i.Name.String())
-		case servedToday && !s.serves(i) && (i.DefaultBackend == nil || !s.Flags.HasBool("disable-catch-all", true)):
-			v.Lost = append(v.Lost, i.Name.String())
-		case !servedToday && s.takesOver(i) && s.serves(i):
-			v.Gained = append(v.Gained, i.Name.String())
+		case rp.takesOver(i) && rp.failsClosed(i):
+			impact.FailClosed = append(impact.FailClosed, i.Name.String())
+		case servedToday && !rp.serves(i) && (i.DefaultBackend == nil || !rp.Flags.HasBool("disable-catch-all", true)):
+			impact.Lost = append(impact.Lost, i.Name.String())
+		case !servedToday && rp.takesOver(i) && rp.serves(i):
+			impact.Gained = append(impact.Gained, i.Name.String())
 		}
 	}
 
@@ -71,9 +71,9 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (v Cutover
 	incomplete := preview.ConfigMapSearchError != "" ||
 		cluster.HasUnread("ingressclasses") || cluster.HasUnread("ConfigMap", needed...)
 	if incomplete {
-		return v, errors.New(cmp.Or(preview.ConfigMapSearchError, strings.Join(cluster.UnreadObjects(), "; ")))
+		return impact, errors.New(cmp.Or(preview.ConfigMapSearchError, strings.Join(cluster.UnreadObjects(), "; ")))
 	}
 
-	v.UnreadObjects = cluster.UnreadObjects()
-	return v, nil
+	impact.UnreadObjects = cluster.UnreadObjects()
+	return impact, nil
 }

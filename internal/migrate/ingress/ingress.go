@@ -86,14 +86,14 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 	migration := Migration{Ingresses: []IngressCheck{}, Controllers: []ControllerCheck{}, Notes: []string{}}
 	var replacements []*replacement
 	for _, c := range m.Controllers {
-		s, err := m.planReplacement(ctx, c)
+		rp, err := m.planReplacement(ctx, c)
 		if err != nil {
 			return Migration{}, err
 		}
-		replacements = append(replacements, s)
-		if len(c.Classes) > 0 && len(s.snapshot.TakenOverConfigs) > 0 { // otherwise its class is minato's own
-			key := migration.Values.addClass(s)
-			migration.Controllers = append(migration.Controllers, s.compareWithController(key))
+		replacements = append(replacements, rp)
+		if len(c.Classes) > 0 && len(rp.snapshot.TakenOverConfigs) > 0 { // otherwise its class is minato's own
+			key := migration.Values.addClass(rp)
+			migration.Controllers = append(migration.Controllers, rp.compareWithController(key))
 		}
 	}
 
@@ -121,24 +121,24 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 // stays with another controller.
 func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) IngressCheck {
 	c := IngressCheck{Ingress: i.Name.String(), Class: i.Class}
-	for _, s := range replacements {
+	for _, rp := range replacements {
 		switch {
-		case s.Ingresses[i.Name] == nil:
-			if s.serves(i) && !s.failsClosed(i) {
+		case rp.Ingresses[i.Name] == nil:
+			if rp.serves(i) && !rp.failsClosed(i) {
 				c.addProblem(Differs,
 					fmt.Sprintf("minato would serve it in place of %s, which does not; give it the same class in "+
-						"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", s.displayName()))
+						"spec.ingressClassName and in the annotation kubernetes.io/ingress.class", rp.displayName()))
 			}
-		case len(s.Classes) == 0:
+		case len(rp.Classes) == 0:
 			c.addProblem(Differs,
-				s.displayName()+" serves it, but has no class that minato could take over; give both an IngressClass")
-		case !s.serves(i) && i.Class != "" && !slices.Contains(s.Classes, i.Class):
+				rp.displayName()+" serves it, but has no class that minato could take over; give both an IngressClass")
+		case !rp.serves(i) && i.Class != "" && !slices.Contains(rp.Classes, i.Class):
 			c.addProblem(Differs,
 				fmt.Sprintf("%s serves it, but minato reads the annotation kubernetes.io/ingress.class as the name "+
-					"of an IngressClass; remove the annotation, and set spec.ingressClassName to %s", s.displayName(),
-					s.mainClass()))
+					"of an IngressClass; remove the annotation, and set spec.ingressClassName to %s", rp.displayName(),
+					rp.mainClass()))
 		default:
-			m.addFindings(&c, i, s)
+			m.addFindings(&c, i, rp)
 		}
 	}
 
@@ -149,7 +149,7 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 	case class == "":
 		c.addProblem(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
 			"(a default IngressClass applies only to Ingresses that are created later)")
-	case slices.ContainsFunc(replacements, func(s *replacement) bool { return s.skipsNamespace(class, i.Name.Namespace) }):
+	case slices.ContainsFunc(replacements, func(rp *replacement) bool { return rp.skipsNamespace(class, i.Name.Namespace) }):
 		c.addProblem(Works, "like ingress-nginx, minato does not serve it, because of the flag --watch-namespace")
 	case controller == "" || strings.Contains(controller, "ingress-nginx"):
 		c.addProblem(Differs, fmt.Sprintf("no ingress-nginx was found that serves class %q, so the values leave it out; "+
@@ -159,21 +159,21 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 }
 
 // addFindings adds the problems that the pods of a replacement would report for an Ingress.
-func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, s *replacement) {
+func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, rp *replacement) {
 	c.addProblem(Works, "")
-	if s.failsClosed(i) {
+	if rp.failsClosed(i) {
 		c.addProblem(Closed, "")
 	}
-	if s.configMapUnreadReason != "" {
+	if rp.configMapUnreadReason != "" {
 		c.addProblem(Differs,
 			"the ConfigMap of ingress-nginx may restrict or block access to this Ingress, but it was not read: "+
-				s.configMapUnreadReason)
+				rp.configMapUnreadReason)
 	}
-	if f, has := s.sharedBackendFindings[i.Name]; has {
+	if f, has := rp.sharedBackendFindings[i.Name]; has {
 		c.addProblem(Differs, f.Text)
 	}
 
-	for _, f := range s.plan.Findings(i.Name) {
+	for _, f := range rp.plan.Findings(i.Name) {
 		switch {
 		case c.Result != Closed && m.isAboutUnrenderedService(f):
 			m.MarkUnread(f.Cause.Kind, f.Cause.ObjectName, installation.ReasonNotInFiles)

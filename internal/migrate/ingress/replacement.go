@@ -25,7 +25,7 @@ type replacement struct {
 
 // planReplacement chooses the settings for the replacement of a controller, and plans its routes with them.
 func (m migrator) planReplacement(ctx context.Context, c *installation.Controller) (*replacement, error) {
-	s := &replacement{
+	rp := &replacement{
 		Controller: c,
 		config: ClassConfig{
 			Class:      strings.Join(c.Classes, ","),
@@ -35,36 +35,36 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 	}
 
 	loadPreview := func() error {
-		policy, err := s.config.parsePolicy()
+		policy, err := rp.config.parsePolicy()
 		if err != nil {
-			return fmt.Errorf("read the flags of %s: %w", s.displayName(), err)
+			return fmt.Errorf("read the flags of %s: %w", rp.displayName(), err)
 		}
-		preview, err := m.Preview(ctx, s.mainClass(), policy)
-		s.snapshot = preview.Snapshot
-		s.configMapUnreadReason = cmp.Or(s.configMapUnreadReason, preview.ConfigMapSearchError)
+		preview, err := m.Preview(ctx, rp.mainClass(), policy)
+		rp.snapshot = preview.Snapshot
+		rp.configMapUnreadReason = cmp.Or(rp.configMapUnreadReason, preview.ConfigMapSearchError)
 		return err
 	}
 
 	// Find the name of the controller's ConfigMap.
-	name, userNamed := m.userPolicy.ClassConfigMap(s.mainClass())
+	name, userNamed := m.userPolicy.ClassConfigMap(rp.mainClass())
 	switch {
 	case userNamed:
 	case strings.Contains(c.Flags.Value("configmap"), "$"): // assuming "none" could drop access protection
-		s.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
+		rp.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
 	case c.Workload != "":
 		name, _ = model.ParseObjectName(c.Flags.Value("configmap")) // ingress-nginx also ignores an invalid name
 	default: // search for it, as minato's pods would
 		if err := loadPreview(); err != nil {
 			return nil, err
 		}
-		name = cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{}).ConfigMap
+		name = cmp.Or(rp.snapshot.TakenOverConfig(rp.mainClass()), &model.ProxyConfig{}).ConfigMap
 	}
 
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
-	if userNamed || (c.Workload != "" && s.configMapUnreadReason == "") {
-		s.config.ConfigMap = "none"
+	if userNamed || (c.Workload != "" && rp.configMapUnreadReason == "") {
+		rp.config.ConfigMap = "none"
 	}
 
 	var data map[string]string
@@ -74,39 +74,39 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 			return nil, err
 		}
 		data = configMap.Data
-		s.configMapUnreadReason = configMap.UnreadReason
+		rp.configMapUnreadReason = configMap.UnreadReason
 		if !configMap.Missing || userNamed {
-			s.config.ConfigMap = name.String()
+			rp.config.ConfigMap = name.String()
 		}
 	}
 
 	if _, has := data[bodySizeKey]; !has {
-		s.config.Defaults = []string{bodySizeKey + "=1m"}
+		rp.config.Defaults = []string{bodySizeKey + "=1m"}
 	}
 	if len(c.Classes) == 0 {
-		s.config = ClassConfig{}
+		rp.config = ClassConfig{}
 	}
 	if err := loadPreview(); err != nil {
 		return nil, err
 	}
 
-	s.plan = route.New(s.snapshot)
-	s.sharedBackendFindings = s.findSharedBackends()
+	rp.plan = route.New(rp.snapshot)
+	rp.sharedBackendFindings = rp.findSharedBackends()
 	if c.Workload == "" && m.WorkloadsUnreadable {
-		s.unreadParts = append(s.unreadParts, "the flags and Services of its controller, because the pods were not read")
+		rp.unreadParts = append(rp.unreadParts, "the flags and Services of its controller, because the pods were not read")
 	}
 
-	proxyConfig := cmp.Or(s.snapshot.TakenOverConfig(s.mainClass()), &model.ProxyConfig{})
+	proxyConfig := cmp.Or(rp.snapshot.TakenOverConfig(rp.mainClass()), &model.ProxyConfig{})
 	for _, name := range proxyConfig.ReferencedConfigMaps {
 		configMap, err := m.ConfigMap(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 		if configMap.UnreadReason != "" {
-			s.unreadParts = append(s.unreadParts, fmt.Sprintf("the content of ConfigMap %s (%s)", name, configMap.UnreadReason))
+			rp.unreadParts = append(rp.unreadParts, fmt.Sprintf("the content of ConfigMap %s (%s)", name, configMap.UnreadReason))
 		}
 	}
-	return s, nil
+	return rp, nil
 }
 
 // bodySizeKey is the only ConfigMap key whose default differs between ingress-nginx and minato.

@@ -104,12 +104,12 @@ func (rp *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][
 func haveSameSettings(uses []backendUse) bool {
 	// Compare with a path that has a session cookie, if there is one.
 	withCookie := slices.IndexFunc(uses, func(u backendUse) bool { return u.Policy().Affinity != nil })
-	first := uses[max(0, withCookie)]
+	reference := uses[max(0, withCookie)]
 
 	for _, u := range uses {
-		sameCanary := reflect.DeepEqual(u.split.canary, first.split.canary) && u.split.backend == first.split.backend
-		sameHash := slices.Equal(u.Policy().HashBy, first.Policy().HashBy)
-		sameCookie := u.Policy().Affinity == nil || *u.Policy().Affinity == *first.Policy().Affinity
+		sameCanary := reflect.DeepEqual(u.split.canary, reference.split.canary) && u.split.backend == reference.split.backend
+		sameHash := slices.Equal(u.Policy().HashBy, reference.Policy().HashBy)
+		sameCookie := u.Policy().Affinity == nil || *u.Policy().Affinity == *reference.Policy().Affinity
 		if !sameCanary || !sameHash || !sameCookie {
 			return false
 		}

@@ -22,13 +22,13 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 		flags = append(flags, "--take-over-class="+source.DefaultIngressClass)
 	}
 
-	for _, s := range replacements {
-		if len(s.snapshot.TakenOverConfigs) > 1 {
-			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(s.Classes, ", ")+
+	for _, rp := range replacements {
+		if len(rp.snapshot.TakenOverConfigs) > 1 {
+			notes = append(notes, "with `minato up`, each of the classes "+strings.Join(rp.Classes, ", ")+
 				" has an address of its own")
 		}
 
-		for _, c := range s.snapshot.TakenOverConfigs {
+		for _, c := range rp.snapshot.TakenOverConfigs {
 			if slices.Contains(classes, c.Class) {
 				notes = append(notes, fmt.Sprintf("several controllers serve class %q; the flags for `minato up` are those of "+
 					"the first one", c.Class))
@@ -36,18 +36,18 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 			}
 
 			classes = append(classes, c.Class)
-			shareHosts = shareHosts || s.config.ShareHosts
-			steps = append(steps, s.upSteps(c, c.Class == sharedClass)...)
+			shareHosts = shareHosts || rp.config.ShareHosts
+			steps = append(steps, rp.upSteps(c, c.Class == sharedClass)...)
 			if flag := "--take-over-class=" + c.Class; !slices.Contains(flags, flag) {
 				flags = append(flags, flag)
 			}
-			if s.config.ConfigMap != "" {
-				flags = append(flags, "--take-over-configmap="+c.Class+"="+s.config.ConfigMap)
+			if rp.config.ConfigMap != "" {
+				flags = append(flags, "--take-over-configmap="+c.Class+"="+rp.config.ConfigMap)
 			}
-			for _, flag := range s.config.Flags {
+			for _, flag := range rp.config.Flags {
 				flags = append(flags, "--take-over-flag="+c.Class+":"+flag)
 			}
-			for _, key := range s.config.Defaults {
+			for _, key := range rp.config.Defaults {
 				flags = append(flags, "--take-over-default="+c.Class+":"+key)
 			}
 		}

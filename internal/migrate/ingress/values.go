@@ -78,9 +78,9 @@ func flagsToKeep(c *installation.Controller) (flags []string) {
 var invalidKeyChars = regexp.MustCompile(`[^a-z0-9]+`)
 
 // addClass adds the values for a replacement, and returns their key in ingress.classes.
-func (v *Values) addClass(s *replacement) (key string) {
+func (v *Values) addClass(rp *replacement) (key string) {
 	const maxKeyLength = 44 // leaves room for a numeric suffix
-	name := invalidKeyChars.ReplaceAllString(strings.ToLower(s.mainClass()), "-")
+	name := invalidKeyChars.ReplaceAllString(strings.ToLower(rp.mainClass()), "-")
 	name = cmp.Or(strings.Trim(name[:min(len(name), maxKeyLength)], "-"), "nginx")
 	key = name
 	for n := 2; v.Ingress.Classes[key].Config.Class != ""; n++ {
@@ -88,16 +88,16 @@ func (v *Values) addClass(s *replacement) (key string) {
 	}
 
 	c := ClassValues{
-		Replicas:     s.Replicas,
-		HostPorts:    s.usesHostPorts(),
-		NodeSelector: s.NodeSelector,
-		Tolerations:  s.Tolerations,
-		Config:       s.config,
+		Replicas:     rp.Replicas,
+		HostPorts:    rp.usesHostPorts(),
+		NodeSelector: rp.NodeSelector,
+		Tolerations:  rp.Tolerations,
+		Config:       rp.config,
 	}
 
-	for _, stream := range s.proxyConfig().Streams {
+	for _, stream := range rp.proxyConfig().Streams {
 		switch {
-		case !s.isExposedToday(stream):
+		case !rp.isExposedToday(stream):
 		case stream.Protocol == model.UDP:
 			c.UDPPorts = append(c.UDPPorts, stream.Port)
 		default:
@@ -105,8 +105,8 @@ func (v *Values) addClass(s *replacement) (key string) {
 		}
 	}
 
-	if len(s.Services) > 0 {
-		old := s.Services[0]
+	if len(rp.Services) > 0 {
+		old := rp.Services[0]
 		c.Service = ServiceValues{
 			Type:          old.Type,
 			Annotations:   old.Annotations,
@@ -114,7 +114,7 @@ func (v *Values) addClass(s *replacement) (key string) {
 			TrafficPolicy: old.TrafficPolicy,
 			SourceRanges:  old.SourceRanges,
 		}
-	} else if s.Workload != "" {
+	} else if rp.Workload != "" {
 		c.Service.Type = "ClusterIP"
 	}
 

@@ -22,12 +22,12 @@ func assessIngress(c *Cluster, status *report.ClusterComponent) {
 	ready := readyProxiesByClass(c)
 	used := usedClasses(c)
 	for _, class := range used {
-		programs, known := ready[class]
+		programs, isMinatoOrNginx := ready[class]
 		for _, name := range programs {
 			status.AddProvider(name)
 		}
 		status.Needed = true
-		if known && len(programs) == 0 {
+		if isMinatoOrNginx && len(programs) == 0 {
 			status.AddOutage(fmt.Sprintf("class %s has Ingresses or Gateways, but no proxy is ready for it", class),
 				"`kubectl describe` of its pods says why; minato serves the classes in ingress.classes of the chart's values")
 		}

@@ -52,7 +52,7 @@ func checkCorefile(c *checker) {
 		return
 	}
 
-	withPods, _ := c.parseCorefile(podsWatched)
+	parsedWithPods, _ := c.parseCorefile(podsWatched)
 	for _, warning := range parsed.Warnings {
 		finding := Item{
 			Level:     Differs,
@@ -66,7 +66,7 @@ func checkCorefile(c *checker) {
 			finding.Level = level
 			finding.Advice = cmp.Or(warning.Advice, advice)
 		}
-		if !c.isInstalled() && !slices.Contains(withPods.Warnings, warning) {
+		if !c.isInstalled() && !slices.Contains(parsedWithPods.Warnings, warning) {
 			finding.remedy = remedySteps
 		}
 		c.report.Findings = append(c.report.Findings, finding)

@@ -87,11 +87,11 @@ func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
 				" would be lost", "do without it and delete the ConfigMap, or keep MetalLB")
 	}
 
-	excluded := filterItems(c.Nodes, func(n *corev1.Node) bool {
+	excludedNodes := filterItems(c.Nodes, func(n *corev1.Node) bool {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
 	})
-	if ignoresExclusion(speaker) && len(excluded) > 0 && len(excluded) < len(c.Nodes) {
+	if ignoresExclusion(speaker) && len(excludedNodes) > 0 && len(excludedNodes) < len(c.Nodes) {
 		c.addFinding(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
 			", and minato does not", c.removeExclusionAdvice())
 	}
@@ -157,17 +157,17 @@ func checkRoutes(
 ) {
 	var singlePath, layer2 []string
 	for _, a := range addresses {
-		paths := 0
+		advertisingNodes := 0
 		for _, n := range c.Nodes {
 			if hasSpeaker[n.Name] && len(a.Routes(n.Name)) > 0 {
-				paths++
-				if paths > 1 {
+				advertisingNodes++
+				if advertisingNodes > 1 {
 					break
 				}
 			}
 		}
 
-		if paths == 1 {
+		if advertisingNodes == 1 {
 			singlePath = append(singlePath, describeAddress(a))
 		}
 		if a.UsesLayer2() {

@@ -167,7 +167,7 @@ func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, sp
 	}
 
 	kept := advertisedRoutes(after, c.nodes, aggregateAsMinato)
-	planned := advertisedRoutes(after, c.nodes, aggregateAsMetalLB)
+	keptWithSameLength := advertisedRoutes(after, c.nodes, aggregateAsMetalLB)
 	current := advertisedRoutes(before, speakerNodes, aggregateAsMetalLB)
 	byPeerAndLength := func(a, b peerRoute) int {
 		return cmp.Or(cmp.Compare(a.peer, b.peer), a.prefix.Bits()-b.prefix.Bits())
@@ -175,13 +175,13 @@ func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, sp
 
 	for _, r := range slices.SortedFunc(maps.Keys(current), byPeerAndLength) {
 		name := r.prefix.String() + " to peer " + r.peer
-		carries := func(p model.BGPPeer) bool { return p.Name == r.peer && p.Session.CarriesFamily(before.Addr.Is6()) }
+		peerCarriesFamily := func(p model.BGPPeer) bool { return p.Name == r.peer && p.Session.CarriesFamily(before.Addr.Is6()) }
 		switch {
 		case kept[r]:
-		case planned[r]:
+		case keptWithSameLength[r]:
 			c.recordLoss(name, "minato would advertise longer prefixes for these routes, which reach beyond their pool: %s",
 				"make sure that the routers accept them, and switch with --force")
-		case !slices.ContainsFunc(c.LoadBalancers.LoadBalancing.Peers, carries):
+		case !slices.ContainsFunc(c.LoadBalancers.LoadBalancing.Peers, peerCarriesFamily):
 			c.recordLoss(name, "MetalLB "+release+" sends these routes over a session of the other IP family, and minato "+
 				"would not: %s", "set dualStackAddressFamily in these BGPPeers, which needs the CRDs of MetalLB v0.15 or of "+
 				"minato; if the routers do not use these routes, set disableMP")

@@ -176,7 +176,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 
 	agentFlags := equivalentAgentFlags(settings.config)
 	missing := c.missingSettings(agentFlags)
-	localhost := missing["localhost-nodeports"] == "true"
+	lacksLocalhostFlag := missing["localhost-nodeports"] == "true"
 	delete(missing, "localhost-nodeports") // these two settings get separate findings
 	delete(missing, "metrics-address")
 	if readByAgents && len(agentFlags) > 0 {
@@ -194,7 +194,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 
 	nodePorts := settings.config.Proxy.NodePorts
 	onAllAddresses := !nodePorts.Primary && len(nodePorts.Ranges) == 0
-	if !readByAgents && localhost && onAllAddresses {
+	if !readByAgents && lacksLocalhostFlag && onAllAddresses {
 		c.addFinding(Differs, Proxy, "localhost", "kube-proxy serves NodePorts at 127.0.0.1, and minato only on request",
 			"if processes on the nodes use them, set `localhost-nodeports: true` below agent.config in the chart's values")
 	}

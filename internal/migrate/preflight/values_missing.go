@@ -16,21 +16,21 @@ func missingChartValues(c *Cluster) (faults []report.Fault) {
 	}
 
 	domain := c.networkSettings().domain
-	otherDomain := false
+	wrongDomain := false
 	lacksDomain := func(values []string) bool {
 		return domain != "" && domain != "cluster.local" && !slices.Contains(values, domain)
 	}
 
 	for _, d := range c.ingressDeployments() {
-		otherDomain = otherDomain ||
+		wrongDomain = wrongDomain ||
 			lacksDomain(c.ConfigMaps.settingValues(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
 	}
 	if d := c.MinatoDNS(); d != nil {
-		otherDomain = otherDomain ||
+		wrongDomain = wrongDomain ||
 			lacksDomain(c.ConfigMaps.settingValues(d.Namespace, &d.Spec.Template.Spec, "cluster-domain"))
 	}
 
-	if otherDomain {
+	if wrongDomain {
 		addFault("the cluster's domain is "+domain+", and minato's pods assume another one", "clusterDomain="+domain)
 	}
 
