@@ -21,9 +21,9 @@ var ErrPodCIDRExhausted = errors.New("no pod address left")
 // free one. The caller must hold n.mu.
 func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 	pods := n.PodCIDRs[family]
-	taken, highest, err := n.scanPodRoutes(pods, l)
-	if err != nil || taken.IsValid() {
-		return taken, err
+	existing, highest, err := n.scanPodRoutes(pods, l)
+	if err != nil || existing.IsValid() {
+		return existing, err
 	}
 	if !n.lastAllocated[family].IsValid() {
 		n.lastAllocated[family] = highest
@@ -46,10 +46,10 @@ func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 
 // scanPodRoutes reads the routes to pods. It returns the address behind a link, and the highest address behind any
 // link.
-func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (taken, highest netip.Addr, err error) {
+func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (existing, highest netip.Addr, err error) {
 	routes, err := n.listOwnRoutes()
 	if err != nil {
-		return taken, highest, err
+		return existing, highest, err
 	}
 
 	highest = pods.Masked().Addr()
@@ -59,13 +59,13 @@ func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (taken, highest 
 			continue
 		}
 		if r.LinkIndex == l.Attrs().Index {
-			taken = addr
+			existing = addr
 		}
 		if highest.Less(addr) {
 			highest = addr
 		}
 	}
-	return taken, highest, nil
+	return existing, highest, nil
 }
 
 // candidateAddrs yields each usable address of a range once. It starts after the given address and wraps around, so

@@ -40,28 +40,28 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 	}
 
 	// Consider only real networks, and among them those with the LoadBalancer IPs.
-	serves := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
-	lan := filterNetworks(m.networks, func(n MachineNetwork) bool {
-		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && serves(n)))
+	hasLoadBalancerIP := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
+	candidates := filterNetworks(m.networks, func(n MachineNetwork) bool {
+		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && hasLoadBalancerIP(n)))
 	})
 
-	served := filterNetworks(lan, serves)
-	if len(served) > 0 && p.Addr.IsValid() {
-		lan = served
+	withLoadBalancerIP := filterNetworks(candidates, hasLoadBalancerIP)
+	if len(withLoadBalancerIP) > 0 && p.Addr.IsValid() {
+		candidates = withLoadBalancerIP
 	}
 
 	// Prefer an address that the node has had before.
 	for _, a := range append(prefixAddrs(p.PreviousAddrs), p.Addr) {
-		if n, ok := findNetwork(lan, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
+		if n, ok := findNetwork(candidates, func(n MachineNetwork) bool { return n.Addr.Addr() == a }); ok {
 			return n, nil
 		}
 	}
 
 	// Then a new address on the same interface, or in the same network.
-	near := filterNetworks(lan, func(n MachineNetwork) bool { return n.Interface == p.Interface })
+	near := filterNetworks(candidates, func(n MachineNetwork) bool { return n.Interface == p.Interface })
 	if len(near) == 0 { // for example Wi-Fi, after the cable was pulled
-		near = filterNetworks(lan, func(n MachineNetwork) bool {
-			return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && serves(n))
+		near = filterNetworks(candidates, func(n MachineNetwork) bool {
+			return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && hasLoadBalancerIP(n))
 		})
 	}
 	if n, ok := m.defaultRouteNetwork(near); ok {
@@ -73,23 +73,23 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 
 	// Move to another interface only if the node's own is gone.
 	linkExists := slices.Contains(m.physicalLinks, p.Interface)
-	if n, ok := m.defaultRouteNetwork(lan); ok && !linkExists {
+	if n, ok := m.defaultRouteNetwork(candidates); ok && !linkExists {
 		return n, nil
 	}
 
-	switch hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(lan)); {
-	case hasCurrent && (linkExists || len(lan) == 0 || hasUnaddressedLink):
+	switch hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(candidates)); {
+	case hasCurrent && (linkExists || len(candidates) == 0 || hasUnaddressedLink):
 		return current, nil // until a better address appears
 	case linkExists || (p.Addr.IsValid() && hasUnaddressedLink):
 		return current, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
 			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Interface, "the link to the LAN"), family)
 	case len(m.physicalLinks) == 0 && !p.Addr.IsValid():
-		lan = filterNetworks(m.networks, func(n MachineNetwork) bool { return !n.lowPriority })
-		if n, ok := m.defaultRouteNetwork(lan); ok {
+		candidates = filterNetworks(m.networks, func(n MachineNetwork) bool { return !n.lowPriority })
+		if n, ok := m.defaultRouteNetwork(candidates); ok {
 			return n, nil
 		}
 	}
-	return networkOnSingleLink(lan, family)
+	return networkOnSingleLink(candidates, family)
 }
 
 // networkOnSingleLink returns the first network if all are on one interface, and an error that lists the choices

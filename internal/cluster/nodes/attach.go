@@ -169,7 +169,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 }
 
 // configurePodLink sets the addresses and routes at the pod's end of a veth pair. near is the node's end.
-func (pod *nsHandle) configurePodLink(link, near netlink.Link, r AttachResult) error {
+func (pod *nsHandle) configurePodLink(link, nodeEnd netlink.Link, r AttachResult) error {
 	if err := pod.setAddresses(link, r.Addrs); err != nil {
 		return err
 	}
@@ -178,17 +178,17 @@ func (pod *nsHandle) configurePodLink(link, near netlink.Link, r AttachResult) e
 	}
 
 	for _, gw := range r.Gateways {
-		if err := setNeighbour(pod, link, gw, near); err != nil {
+		if err := setNeighbour(pod, link, gw, nodeEnd); err != nil {
 			return err
 		}
-		out := netlink.Route{
+		defaultRoute := netlink.Route{
 			Dst:       toIPNet(netip.PrefixFrom(unspecifiedAddr(gw.AsSlice()), 0)),
 			LinkIndex: link.Attrs().Index,
 			Gw:        gw.AsSlice(),
 			Flags:     unix.RTNH_F_ONLINK,
 		}
-		if err := pod.RouteReplace(&out); err != nil {
-			return fmt.Errorf("add route %s in the pod: %w", out, err)
+		if err := pod.RouteReplace(&defaultRoute); err != nil {
+			return fmt.Errorf("add route %s in the pod: %w", defaultRoute, err)
 		}
 	}
 	return nil

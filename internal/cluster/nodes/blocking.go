@@ -30,18 +30,18 @@ type requiredFlow struct {
 // requiredFlows returns the connections that the cluster needs across a boundary. It omits those to the outside while
 // the machine is offline.
 func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
-	inside := ruleeval.Link{Name: podLinkName(""), Index: math.MaxInt32}
-	from := b.NodeCIDR
-	api := b.HostAddr
+	clusterLink := ruleeval.Link{Name: podLinkName(""), Index: math.MaxInt32}
+	clusterRange := b.NodeCIDR
+	apiAddr := b.HostAddr
 	if b.hostNode != nil {
-		from = b.hostNode.podCIDR
-		api = b.hostNode.addr
+		clusterRange = b.hostNode.podCIDR
+		apiAddr = b.hostNode.addr
 	} else if link, err := h.findLink(b.hostLink); err != nil {
 		return nil, err
 	} else if link == nil { // the cluster has not started yet
-		inside.Name = b.hostLink
+		clusterLink.Name = b.hostLink
 	} else {
-		inside = toEvalLink(link)
+		clusterLink = toEvalLink(link)
 	}
 
 	add := func(path TrafficPath, problem string, p ruleeval.Packet) {
@@ -53,9 +53,9 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 	if len(b.hostPorts) > 0 && b.Family == h.boundaries[0].Family { // the API has only the first family
 		add(PodsToHost, "pods do not reach the API", ruleeval.Packet{
 			Hook:       nfnl.Input,
-			In:         inside,
-			Src:        from,
-			Dst:        singleIPPrefix(api),
+			In:         clusterLink,
+			Src:        clusterRange,
+			Dst:        singleIPPrefix(apiAddr),
 			Port:       b.hostPorts[0],
 			Translated: b.hostNode != nil,
 		})
@@ -64,54 +64,54 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 	if out := h.uplink(b.isIPv6()); out != nil {
 		add(PodsToOutside, "pods do not reach the outside", ruleeval.Packet{
 			Hook: nfnl.Forward,
-			In:   inside,
+			In:   clusterLink,
 			Out:  toEvalLink(out),
-			Src:  from,
+			Src:  clusterRange,
 		})
 		if b.lanAccess && b.hostNode == nil {
 			add(LANToServices, "other machines do not reach Services",
-				ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(out), Out: inside, Dst: from})
+				ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(out), Out: clusterLink, Dst: clusterRange})
 		}
 	}
 
 	if b.hostNode == nil {
-		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
+		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{Hook: nfnl.Output, Out: clusterLink, Dst: clusterRange})
 		return flows, nil
 	}
 
-	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: inside, Dst: from})
+	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: clusterLink, Dst: clusterRange})
 	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{
 		Hook: nfnl.Input,
 		In:   ruleeval.Link{Name: "lo", Index: loopbackIndex},
-		Src:  singleIPPrefix(api),
-		Dst:  singleIPPrefix(api),
+		Src:  singleIPPrefix(apiAddr),
+		Dst:  singleIPPrefix(apiAddr),
 		Port: kubeletPort,
 	})
 
 	add(PodsToPods, "pods do not reach each other",
 		ruleeval.Packet{
 			Hook: nfnl.Forward,
-			In:   inside,
-			Out:  ruleeval.Link{Name: podLinkName("other"), Index: inside.Index - 1},
-			Src:  from,
-			Dst:  from,
+			In:   clusterLink,
+			Out:  ruleeval.Link{Name: podLinkName("other"), Index: clusterLink.Index - 1},
+			Src:  clusterRange,
+			Dst:  clusterRange,
 		})
 
 	for _, dns := range b.hostNode.dnsAddrs {
 		add(PodsToDNS, "pods do not reach the cluster's DNS", ruleeval.Packet{
 			Hook:       nfnl.Input,
-			In:         inside,
-			Src:        from,
+			In:         clusterLink,
+			Src:        clusterRange,
 			Dst:        singleIPPrefix(dns),
 			Protocol:   unix.IPPROTO_UDP,
 			Translated: true,
 		})
 	}
 
-	lan, err := h.linkByAddr(api)
+	lan, err := h.linkByAddr(apiAddr)
 	if lan != nil {
 		add(LANToServices, "other machines do not reach Services",
-			ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(lan), Out: inside, Dst: from, Translated: true})
+			ruleeval.Packet{Hook: nfnl.Forward, In: toEvalLink(lan), Out: clusterLink, Dst: clusterRange, Translated: true})
 	}
 	return flows, err
 }
@@ -156,7 +156,7 @@ func (h *host) findBlockingChains(context.Context) (found []HostProblem, err err
 // forEachBlockingChain calls visit for each chain of another program that drops required traffic.
 func (h *host) forEachBlockingChain(visit func(boundary, nfnl.Chain, HostProblem)) error {
 	for _, b := range h.boundaries {
-		crossings, err := h.requiredFlows(b)
+		flows, err := h.requiredFlows(b)
 		if err != nil {
 			return err
 		}
@@ -167,12 +167,12 @@ func (h *host) forEachBlockingChain(visit func(boundary, nfnl.Chain, HostProblem
 		}
 
 		for _, ch := range chains {
-			f, err := h.checkChain(b, ch, crossings)
+			problem, err := h.checkChain(b, ch, flows)
 			if err != nil {
 				return err
 			}
-			if f.Broken {
-				visit(b, ch, f)
+			if problem.Broken {
+				visit(b, ch, problem)
 			}
 		}
 	}
@@ -211,25 +211,25 @@ func (h *host) foreignChains(b boundary) (foreign []nfnl.Chain, err error) {
 func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (problem HostProblem, err error) {
 	var place string
 	var problems []string
-	for _, c := range flows {
-		packets := []ruleeval.Packet{c.firstPacket, c.firstPacket.Reply()}
-		if c.firstPacket.Hook == nfnl.Output {
+	for _, flow := range flows {
+		packets := []ruleeval.Packet{flow.firstPacket, flow.firstPacket.Reply()}
+		if flow.firstPacket.Hook == nfnl.Output {
 			packets[1].Hook = nfnl.Input
 		}
 
 		for _, p := range packets {
-			if p.Hook != ch.Hook || problem.BlockedPaths&c.path != 0 {
+			if p.Hook != ch.Hook || problem.BlockedPaths&flow.path != 0 {
 				continue
 			}
 
-			at, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).DropsAt(ch)
+			droppedAt, err := ruleeval.NewEvaluator(h.nft, b.nftFamily(), ch, p).DropsAt(ch)
 			if err != nil {
 				return HostProblem{}, err
 			}
-			if at != "" {
-				place = at
-				problems = append(problems, c.problem)
-				problem.BlockedPaths |= c.path
+			if droppedAt != "" {
+				place = droppedAt
+				problems = append(problems, flow.problem)
+				problem.BlockedPaths |= flow.path
 			}
 		}
 	}
@@ -263,13 +263,13 @@ func (b boundary) fixCommands(ch nfnl.Chain, blocked TrafficPath) string {
 	if isFirewalld(ch.Table) {
 		return b.firewalldFix
 	}
-	passages := b.trafficAtHook(ch.Hook)
+	traffic := b.trafficAtHook(ch.Hook)
 	if blocked&HostToKubelet != 0 && ch.Hook == nfnl.Input {
-		passages = append(passages, trafficMatch{in: "lo"})
+		traffic = append(traffic, trafficMatch{in: "lo"})
 	} else if blocked&HostToKubelet != 0 {
-		passages = append(passages, trafficMatch{out: "lo"})
+		traffic = append(traffic, trafficMatch{out: "lo"})
 	}
-	return acceptCommands(b, ch, passages)
+	return acceptCommands(b, ch, traffic)
 }
 
 func blockingText(place string, ch nfnl.Chain, problem, advice, fix string) string {
@@ -295,12 +295,12 @@ func isIptablesChain(ch nfnl.Chain) bool {
 }
 
 // acceptCommands returns the commands that insert accepting rules into a base chain.
-func acceptCommands(b boundary, ch nfnl.Chain, passages []trafficMatch) string {
+func acceptCommands(b boundary, ch nfnl.Chain, traffic []trafficMatch) string {
 	if isIptablesChain(ch) {
-		return joinCommands(passages, fmt.Sprintf("%s -t %s -I %s ", b.iptablesCommand(), ch.Table, ch.Name),
+		return joinCommands(traffic, fmt.Sprintf("%s -t %s -I %s ", b.iptablesCommand(), ch.Table, ch.Name),
 			trafficMatch.iptablesSyntax)
 	}
-	return joinCommands(passages, fmt.Sprintf("nft insert rule %s %s %s ", ch.Family, ch.Table, ch.Name),
+	return joinCommands(traffic, fmt.Sprintf("nft insert rule %s %s %s ", ch.Family, ch.Table, ch.Name),
 		trafficMatch.nftSyntax)
 }
 

@@ -38,7 +38,7 @@ type hostNodeInfo struct {
 }
 
 func newBoundaries(c Config) (boundaries []boundary) {
-	claims := newClusterAddrs(c)
+	addrs := newClusterAddrs(c)
 	for i, f := range c.Families {
 		b := boundary{
 			Family:       f,
@@ -46,7 +46,7 @@ func newBoundaries(c Config) (boundaries []boundary) {
 			hostPorts:    c.HostPorts,
 			lanAccess:    c.LANAccess,
 			zonePort:     c.DNSZonePort,
-			addrs:        claims,
+			addrs:        addrs,
 			firewalldFix: firewalldOpenCommands(c),
 		}
 

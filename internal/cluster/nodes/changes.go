@@ -62,7 +62,7 @@ func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeW
 			}
 
 			changed := allChanged // if events were lost or cannot be parsed
-			if messages, failed := syscall.ParseNetlinkMessage(buf[:n]); err == nil && failed == nil {
+			if messages, parseErr := syscall.ParseNetlinkMessage(buf[:n]); err == nil && parseErr == nil {
 				changed = 0
 				for _, m := range messages {
 					changed |= classifyEvent(m, isRelevant)

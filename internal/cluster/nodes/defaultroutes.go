@@ -24,16 +24,16 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 		return comparePrefixes(toPrefix(a.Dst), toPrefix(b.Dst))
 	})
 
-	last := map[routeGroup]netip.Prefix{}
+	lastOuter := map[routeGroup]netip.Prefix{}
 	covered := map[routeGroup]float64{}
 	nested := make([]bool, len(routes))
 	for i, r := range routes {
-		w := routeGroup{r.Family, r.Table, r.LinkIndex}
+		group := routeGroup{r.Family, r.Table, r.LinkIndex}
 		dst := toPrefix(r.Dst)
-		nested[i] = last[w].Overlaps(dst)
+		nested[i] = lastOuter[group].Overlaps(dst)
 		if !nested[i] && dst.Bits() > 0 {
-			last[w] = dst
-			covered[w] += shareOfInternet(dst)
+			lastOuter[group] = dst
+			covered[group] += shareOfInternet(dst)
 		}
 	}
 

@@ -19,8 +19,8 @@ import (
 // top of iptables' own chains, with a comment that identifies them. Other firewalls are left to the user.
 type firewall struct {
 	*nsHandle
-	instance string
-	borders  []boundary
+	instance   string
+	boundaries []boundary
 }
 
 // The filter table of iptables and its chains, as iptables-nft creates them. Docker keeps DOCKER-USER free for the
@@ -46,7 +46,7 @@ type chainOpening struct {
 
 // chainOpenings returns an opening for each of iptables' chains that the cluster's packets pass.
 func (w firewall) chainOpenings() (openings []chainOpening, err error) {
-	for _, b := range w.borders {
+	for _, b := range w.boundaries {
 		chains, err := w.nft.Chains(b.nftFamily(), filterTable)
 		if err != nil {
 			return nil, err
@@ -178,15 +178,15 @@ func ruleComment(r nfnl.Rule) string {
 // foreignFirewallNotices returns a notice for each firewall that only the user may change, with the commands that open
 // it for the nodes.
 func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
-	rejects := false // firewalld rejects cluster traffic, so the user has not opened it yet
-	h := &host{nsHandle: w.nsHandle, instance: w.instance, boundaries: w.borders}
+	firewalldRejects := false // firewalld rejects cluster traffic, so the user has not opened it yet
+	h := &host{nsHandle: w.nsHandle, instance: w.instance, boundaries: w.boundaries}
 	err = h.forEachBlockingChain(func(_ boundary, ch nfnl.Chain, _ HostProblem) {
-		rejects = rejects || isFirewalld(ch.Table)
+		firewalldRejects = firewalldRejects || isFirewalld(ch.Table)
 	})
-	rejects = rejects || err != nil // its rules may be changing just now
+	firewalldRejects = firewalldRejects || err != nil // its rules may be changing just now
 
 	var families []nfnl.Family
-	for _, b := range w.borders {
+	for _, b := range w.boundaries {
 		families = append(families, b.nftFamily())
 	}
 
@@ -197,16 +197,16 @@ func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 		}
 
 		for _, t := range tables {
-			if needsNoNotice(t) || (isFirewalld(t.Name) && !rejects) {
+			if needsNoNotice(t) || (isFirewalld(t.Name) && !firewalldRejects) {
 				continue
 			}
 			chains, err := w.nft.Chains(t.Family, t.Name)
 			if err != nil {
 				return nil, err
 			}
-			drops := func(ch nfnl.Chain) bool { return ch.Type == "filter" && ch.Hook == nfnl.Forward }
-			if i := slices.IndexFunc(chains, drops); i >= 0 {
-				notices = append(notices, w.borders[0].firewallNotice(t, chains[i].Name))
+			filtersForwarded := func(ch nfnl.Chain) bool { return ch.Type == "filter" && ch.Hook == nfnl.Forward }
+			if i := slices.IndexFunc(chains, filtersForwarded); i >= 0 {
+				notices = append(notices, w.boundaries[0].firewallNotice(t, chains[i].Name))
 			}
 		}
 	}
@@ -235,9 +235,9 @@ func (b boundary) firewallNotice(t nfnl.Table, chain string) Notice {
 }
 
 // joinCommands returns one command for each kind of traffic, made of prefix and the formatted match.
-func joinCommands(passages []trafficMatch, prefix string, format func(trafficMatch) string) string {
+func joinCommands(traffic []trafficMatch, prefix string, format func(trafficMatch) string) string {
 	var cmds []string
-	for _, p := range passages {
+	for _, p := range traffic {
 		cmds = append(cmds, prefix+format(p))
 	}
 	return strings.Join(cmds, "; ")

@@ -198,7 +198,7 @@ func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
 }
 
 // guardNotice tells the user why forwarding stays on, and how to restore the original state.
-func guardNotice(ipv6 bool, users []guestNetwork, original originalState) *Notice {
+func guardNotice(ipv6 bool, dependents []guestNetwork, original originalState) *Notice {
 	var settings []string
 	for _, s := range original.sysctls {
 		settings = append(settings, s.Name+"="+s.Before)
@@ -208,7 +208,7 @@ func guardNotice(ipv6 bool, users []guestNetwork, original originalState) *Notic
 	return &Notice{
 		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s keeps this machine "+
 			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.MetricLabel(),
-			joinNames(users), guardTable),
+			joinNames(dependents), guardTable),
 		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), family, guardTable),
 	}
 }

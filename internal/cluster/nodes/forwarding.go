@@ -51,13 +51,13 @@ func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
 
 // recordOriginal writes the host's original state into the journal, unless an earlier Up has. The journal gets no
 // parameters if the host forwards anyway. outside holds the names from outsideLinks.
-func (f forwarding) recordOriginal(j *journal, borders []boundary, outside []string) error {
+func (f forwarding) recordOriginal(j *journal, boundaries []boundary, outside []string) error {
 	if len(j.Sysctls) > 0 {
 		return nil
 	}
 
 	var sysctls []sysctlChange
-	for _, b := range borders {
+	for _, b := range boundaries {
 		before, err := f.originalSysctls(b.isIPv6())
 		if err != nil {
 			return err
@@ -104,13 +104,13 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 
 // forwardingSysctls returns the sysctls that make the host forward. Interfaces that learn routes from router
 // advertisements also get accept_ra=2, because a forwarding host would otherwise ignore them.
-func forwardingSysctls(borders []boundary, before []sysctlChange) (sysctls []sysctl) {
+func forwardingSysctls(boundaries []boundary, before []sysctlChange) (sysctls []sysctl) {
 	for _, s := range before {
 		if path.Base(s.Name) == "accept_ra" {
 			sysctls = append(sysctls, sysctl{s.Name, s.Ours, false})
 		}
 	}
-	for _, b := range borders {
+	for _, b := range boundaries {
 		sysctls = append(sysctls, sysctl{forwardingSysctlName(b.isIPv6()), "1", true})
 	}
 	return sysctls
@@ -130,7 +130,7 @@ func (f forwarding) otherInstances(ipv6 bool) ([]nfnl.Table, error) {
 // accept_redirects of "all" to 1 (inet_forward_change in net/ipv4/devinet.c, dev_forward_change in
 // net/ipv6/addrconf.c). So parameters with other values are recorded too, except those of the instance's own link,
 // which will be deleted.
-func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
+func observeForwarding(ipv6 bool, ownLink string) ([]sysctlChange, error) {
 	forwarding := ipv4ForwardingSysctl
 	conf := "net/ipv4/conf/"
 	if ipv6 {
@@ -144,8 +144,8 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 	}
 
 	before := []sysctlChange{{forwarding, now, "1"}}
-	record := func(link, name, otherThan, ours string) {
-		if v, err := readSysctl(conf + link + "/" + name); err == nil && v != otherThan {
+	record := func(link, name, skipValue, ours string) {
+		if v, err := readSysctl(conf + link + "/" + name); err == nil && v != skipValue {
 			before = append(before, sysctlChange{Name: conf + link + "/" + name, Before: v, Ours: ours})
 		}
 	}
@@ -160,7 +160,7 @@ func observeForwarding(ipv6 bool, own string) ([]sysctlChange, error) {
 
 	for _, file := range links {
 		link := path.Base(path.Dir(file))
-		if link == own {
+		if link == ownLink {
 			continue
 		}
 		if link != "all" || !ipv6 {
@@ -217,8 +217,8 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	}
 
 	// Write the guard even if another instance remains. A younger instance cannot tell that a guest network is new.
-	users := newerGuests(guests, original)
-	if len(users) > 0 {
+	dependents := newerGuests(guests, original)
+	if len(dependents) > 0 {
 		if err := f.writeGuard(ipv6, original, outside); err != nil {
 			return nil, err
 		}
@@ -228,8 +228,8 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	if err != nil || len(others) > 0 {
 		return nil, err
 	}
-	if len(users) > 0 {
-		return guardNotice(ipv6, users, original), nil
+	if len(dependents) > 0 {
+		return guardNotice(ipv6, dependents, original), nil
 	}
 
 	if err := f.ns.Do(func() error { return restoreSysctls(original.sysctls) }); err != nil {

@@ -68,7 +68,7 @@ func (h *host) installFilter(j *journal) (err error) {
 // joinLAN creates the host's link into the LAN.
 func (h *host) joinLAN(ctx context.Context, l *lan) error {
 	name := HostLinkName(h.instance)
-	have, err := h.findLink(name)
+	existing, err := h.findLink(name)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 		return err
 	}
 	// with a port, it is ours, and a crash left it unmarked
-	if have != nil && have.Attrs().Alias != ownerMark(h.instance) && port == nil {
+	if existing != nil && existing.Attrs().Alias != ownerMark(h.instance) && port == nil {
 		return fmt.Errorf("link %s does not belong to instance %s; remove it, or choose another --name", name, h.instance)
 	}
 

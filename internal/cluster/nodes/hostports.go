@@ -71,11 +71,11 @@ func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMappi
 		t.addRules(b)
 		old := m.knownElements[i]
 		changed = append(changed, t.mappingsOfLink(old, link)...)
-		var to netip.Addr
+		var podAddr netip.Addr
 		if len(pod) > 0 {
-			to = pod[i].Addr()
+			podAddr = pod[i].Addr()
 		}
-		next[i] = t.replaceMappings(b, old, link, to, ports)
+		next[i] = t.replaceMappings(b, old, link, podAddr, ports)
 	}
 
 	if err := m.commit(b); err != nil {
@@ -92,12 +92,12 @@ func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMappi
 func (m *portMap) repair() error {
 	b := nfnl.NewBatch()
 	next := m.knownElements
-	own := m.localAddrs
+	localAddrs := m.localAddrs
 	var restored []PortMapping
 	var rewritten []int
 	for i := range m.addrs {
 		t := m.table(i)
-		have, err := t.readElements(m.nft)
+		inKernel, err := t.readElements(m.nft)
 		if err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ func (m *portMap) repair() error {
 			return err
 		}
 
-		own[i] = t.localAddrs
+		localAddrs[i] = t.localAddrs
 		m.tablesExist = m.tablesExist || len(rules) > 0
 		if m.tablesExist && m.rulesOutdated(i, rules, t.localAddrs) {
 			t.addRules(b)
@@ -119,7 +119,7 @@ func (m *portMap) repair() error {
 
 		for set, elements := range m.knownElements[i] {
 			for _, e := range elements {
-				if slices.ContainsFunc(have[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
+				if slices.ContainsFunc(inKernel[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
 					continue
 				}
 
@@ -129,12 +129,12 @@ func (m *portMap) repair() error {
 				}
 				if link != nil {
 					b.AddElements(t.Family, t.Name, set, e)
-					have[set] = append(have[set], e)
+					inKernel[set] = append(inKernel[set], e)
 					restored = append(restored, t.mappingsOfLink(map[string][]nfnl.Element{set: {e}}, e.Comment)...)
 				}
 			}
 		}
-		next[i] = have
+		next[i] = inKernel
 	}
 
 	if err := m.commit(b); err != nil {
@@ -142,7 +142,7 @@ func (m *portMap) repair() error {
 	}
 
 	m.knownElements = next
-	m.localAddrs = own
+	m.localAddrs = localAddrs
 	for _, i := range rewritten {
 		rules, _ := m.nft.Rules(m.table(i).Family, m.name, "") // after an error, the next repair writes them again
 		m.fingerprints[i] = rulesFingerprint(rules)
@@ -246,8 +246,8 @@ func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element,
 
 	for set, elements := range old {
 		for _, e := range elements {
-			taken := slices.ContainsFunc(wanted[set], func(w nfnl.Element) bool { return slices.Equal(w.Key, e.Key) })
-			if e.Comment == link || taken {
+			replaced := slices.ContainsFunc(wanted[set], func(w nfnl.Element) bool { return slices.Equal(w.Key, e.Key) })
+			if e.Comment == link || replaced {
 				b.DeleteElements(t.Family, t.Name, set, nfnl.Element{Key: e.Key})
 			} else {
 				next[set] = append(next[set], e)
@@ -292,27 +292,27 @@ func usesLoopback(ports []PortMapping) bool {
 // addRules creates the table or replaces its rules. It does not touch the elements.
 func (t portTable) addRules(b *nfnl.Batch) {
 	addr, kind := t.nodeAddr, addrType(t.nodeAddr)
-	length := uint32(addr.BitLen() / 8)
-	words := int(length / 4)
+	addrLen := uint32(addr.BitLen() / 8)
+	addrRegisters := int(addrLen / 4)
 	b.AddTable(t.Table)
 	tbl := tableBuilder{Batch: b, Table: t.Table}
 	tbl.addSet(nfnl.Set{
 		Name:     portsSet,
 		Flags:    nfnl.Map,
 		KeyType:  nfnl.Concat(kind, nfnl.TypeProto, nfnl.TypePort),
-		KeyLen:   length + 8,
+		KeyLen:   addrLen + 8,
 		DataType: nfnl.Concat(kind, nfnl.TypePort),
-		DataLen:  length + 4,
+		DataLen:  addrLen + 4,
 	})
 
-	tbl.addSet(nfnl.Set{Name: hairpinSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * length})
-	target := nfnl.R(words + 2)
+	tbl.addSet(nfnl.Set{Name: hairpinSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * addrLen})
+	target := nfnl.R(addrRegisters + 2)
 
 	// A hostIP may belong to another machine. Packets to that machine must not be translated.
 	toPod := t.localAddrs.rules(exprs{
-		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
-		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(words)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(words+1)),
-		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*words+2)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), addrLen, nfnl.R(0)),
+		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(addrRegisters)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(addrRegisters+1)),
+		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*addrRegisters+2)),
 	})
 
 	tbl.setChain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
@@ -320,8 +320,8 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	// SNAT connections from a pod to itself, and from the node's loopback.
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
 	toItself := exprs{
-		nfnl.Payload(nfnl.NetworkHeader, nfnl.SourceOffset(addr), length, nfnl.R(0)),
-		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(words)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.SourceOffset(addr), addrLen, nfnl.R(0)),
+		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), addrLen, nfnl.R(addrRegisters)),
 		nfnl.Lookup(hairpinSet, nfnl.R(0)),
 	}
 

@@ -81,9 +81,9 @@ func (in IngressExposure) checkChain(
 ) (HostProblem, error) {
 	var place string
 	var names []string
-	var passages []trafficMatch
-	var passed map[string]ruleeval.Outcome
-	broken := true
+	var traffic []trafficMatch
+	var visited map[string]ruleeval.Outcome
+	allDropped := true
 	for _, port := range in.Ports {
 		p := ruleeval.Packet{
 			Hook:     nfnl.Input,
@@ -95,44 +95,44 @@ func (in IngressExposure) checkChain(
 		}
 
 		e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p)
-		at, err := e.DropsAt(ch)
-		if at != "" {
-			place = at
-			passed = e.Visited()
+		droppedAt, err := e.DropsAt(ch)
+		if droppedAt != "" {
+			place = droppedAt
+			visited = e.Visited()
 			names = append(names, fmt.Sprintf("%d/tcp", port))
-			passages = append(passages, trafficMatch{tcpPort: port})
+			traffic = append(traffic, trafficMatch{tcpPort: port})
 			p.Translated = in.HasLoadBalancer
 			if p.Translated {
-				at, err = ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p).DropsAt(ch)
+				droppedAt, err = ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p).DropsAt(ch)
 			}
 		}
 
 		if err != nil {
 			return HostProblem{}, err
 		}
-		broken = broken && at != ""
+		allDropped = allDropped && droppedAt != ""
 	}
 
 	if place == "" {
 		return HostProblem{}, nil
 	}
 
-	advice, cure := openPortsFix(b, ch, passed, names, passages)
+	advice, fix := openPortsFix(b, ch, visited, names, traffic)
 	problem := "other machines do not reach Ingresses at port " + strings.Join(names, " and ") + " of this machine"
-	return HostProblem{Broken: broken, Text: blockingText(place, ch, problem, advice, cure)}, nil
+	return HostProblem{Broken: allDropped, Text: blockingText(place, ch, problem, advice, fix)}, nil
 }
 
 // openPortsFix returns the commands that open ports of the machine. names lists them as in "80/tcp". passed has the
 // chains that a dropped packet has traversed.
-func openPortsFix(b boundary, ch nfnl.Chain, passed map[string]ruleeval.Outcome, names []string,
-	passages []trafficMatch) (advice, cure string) {
+func openPortsFix(b boundary, ch nfnl.Chain, visited map[string]ruleeval.Outcome, names []string,
+	traffic []trafficMatch) (advice, fix string) {
 	advice = persistenceAdvice(ch)
-	cure = acceptCommands(b, ch, passages)
+	fix = acceptCommands(b, ch, traffic)
 	if isFirewalld(ch.Table) {
-		cure = firewallCmd(zoneFlag(passed) + "--add-port=" + strings.Join(names, " --add-port="))
-	} else if passed["ufw-user-input"] != (ruleeval.Outcome{}) || passed["ufw6-user-input"] != (ruleeval.Outcome{}) {
+		fix = firewallCmd(zoneFlag(visited) + "--add-port=" + strings.Join(names, " --add-port="))
+	} else if visited["ufw-user-input"] != (ruleeval.Outcome{}) || visited["ufw6-user-input"] != (ruleeval.Outcome{}) {
 		advice = ""
-		cure = "ufw allow " + strings.Join(names, "; ufw allow ")
+		fix = "ufw allow " + strings.Join(names, "; ufw allow ")
 	}
-	return advice, cure
+	return advice, fix
 }

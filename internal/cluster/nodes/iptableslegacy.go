@@ -113,15 +113,15 @@ func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found
 	var lines []string
 	for _, o := range []chainOpening{{chain: forwardChain, traffic: b.forwardedTraffic()},
 		{chain: inputChain, traffic: b.inputTraffic()}, {chain: outputChain, traffic: b.trafficAtHook(nfnl.Output)}} {
-		ours := l.deleteCommands(rules, o.chain+" ")
+		deleteOurs := l.deleteCommands(rules, o.chain+" ")
 		if o.chain == outputChain && !slices.Contains(rules, "-P OUTPUT DROP") {
 			continue
 		}
-		if len(ours) == len(o.traffic) && !force {
+		if len(deleteOurs) == len(o.traffic) && !force {
 			found = append(found, l.findBlocking(b, o.chain, rules)...)
 			continue
 		}
-		lines = append(lines, ours...)
+		lines = append(lines, deleteOurs...)
 		for _, p := range slices.Backward(o.traffic) {
 			lines = append(lines, "-I "+o.chain+" "+l.commentMatch()+" "+p.iptablesSyntax())
 		}
@@ -132,15 +132,15 @@ func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found
 // findBlocking reports a rule before ours that drops all traffic, or all traffic from the cluster.
 func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) []HostProblem {
 	hook := nfnl.Forward
-	way := PodsToOutside | LANToServices
+	paths := PodsToOutside | LANToServices
 	problem := "pods do not reach the outside"
 	if b.hostNode != nil {
-		way |= PodsToPods
+		paths |= PodsToPods
 	}
 
 	if chain == inputChain {
 		hook = nfnl.Input
-		way = PodsToHost
+		paths = PodsToHost
 		problem = "pods do not reach the API"
 	}
 
@@ -156,12 +156,12 @@ func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) [
 		}
 
 		if match == "" || match+"-j ACCEPT" == cluster[0].iptablesSyntax() {
-			cure := joinCommands(cluster, l.command()+" -I "+chain+" ", trafficMatch.iptablesSyntax)
+			fix := joinCommands(cluster, l.command()+" -I "+chain+" ", trafficMatch.iptablesSyntax)
 			return []HostProblem{{
 				Broken:       true,
-				BlockedPaths: way,
+				BlockedPaths: paths,
 				Text: fmt.Sprintf("the rule `%s` of %s drops packets, so %s; "+
-					"change that, or run: %s", r, l.command(), problem, cure),
+					"change that, or run: %s", r, l.command(), problem, fix),
 			}}
 		}
 	}
@@ -170,7 +170,7 @@ func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) [
 
 // openLegacy opens iptables-legacy in all families.
 func (w firewall) openLegacy(ctx context.Context, force bool) (found []HostProblem, err error) {
-	for _, b := range w.borders {
+	for _, b := range w.boundaries {
 		some, failed := iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}.open(ctx, b, force)
 		found = append(found, some...)
 		err = errors.Join(err, failed)
@@ -190,7 +190,7 @@ func (w firewall) restoreLegacy(ctx context.Context) (err error) {
 
 // legacyNotices returns a notice if the filter table is in use, but its command is missing.
 func (w firewall) legacyNotices() (all []Notice) {
-	for _, b := range w.borders {
+	for _, b := range w.boundaries {
 		if l := (iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}); l.inUse() && !l.installed() {
 			all = append(all, Notice{"If the FORWARD chain of " + l.command() + " drops, the nodes do not reach the outside.",
 				joinCommands(b.forwardedTraffic(), l.command()+" -I FORWARD ", trafficMatch.iptablesSyntax)})

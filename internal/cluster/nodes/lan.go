@@ -68,33 +68,33 @@ func (l *lan) ensureBridge(addr netip.Addr) (err error) {
 // no carrier.
 func (l *lan) connectPort(ctx context.Context, port string, to *nsHandle, name string, addr netip.Addr,
 	connected bool) (netlink.Link, error) {
-	far, near, err := ensureVethPair(vethEnd{to, name, hardwareAddr(addr)}, vethEnd{l.nsHandle, port, nil})
+	peerEnd, bridgeEnd, err := ensureVethPair(vethEnd{to, name, hardwareAddr(addr)}, vethEnd{l.nsHandle, port, nil})
 	if err != nil {
 		return nil, err
 	}
 
-	if near.Attrs().MasterIndex != l.bridge.Attrs().Index {
-		if err := l.LinkSetMaster(near, l.bridge); err != nil {
+	if bridgeEnd.Attrs().MasterIndex != l.bridge.Attrs().Index {
+		if err := l.LinkSetMaster(bridgeEnd, l.bridge); err != nil {
 			return nil, fmt.Errorf("add %s to the bridge: %w", port, err)
 		}
 	}
 
-	if err := to.setLink(far, hardwareAddr(addr)); err != nil {
+	if err := to.setLink(peerEnd, hardwareAddr(addr)); err != nil {
 		return nil, err
 	}
 
 	if !connected {
-		if err := l.LinkSetDown(near); err != nil {
+		if err := l.LinkSetDown(bridgeEnd); err != nil {
 			return nil, fmt.Errorf("take %s down in %s: %w", port, l.ns, err)
 		}
-		return far, nil
+		return peerEnd, nil
 	}
 
-	if err := l.setLink(near, nil); err != nil {
+	if err := l.setLink(bridgeEnd, nil); err != nil {
 		return nil, err
 	}
 
-	l.waitLinkReady(ctx, near)
-	to.waitLinkReady(ctx, far)
-	return far, nil
+	l.waitLinkReady(ctx, bridgeEnd)
+	to.waitLinkReady(ctx, peerEnd)
+	return peerEnd, nil
 }

@@ -61,7 +61,7 @@ type defaultRoute struct {
 
 // defaultRoutes returns the default routes of the main table, the preferred one first. Those of a VPN are usually in a
 // table of its own, or use a link that is not Ethernet.
-func (s *nsHandle) defaultRoutes(ipv6 bool) (hopsOfAll []defaultRoute, err error) {
+func (s *nsHandle) defaultRoutes(ipv6 bool) (defaults []defaultRoute, err error) {
 	routes, err := netns.RetryDump(func() ([]netlink.Route, error) {
 		return s.RouteListFiltered(netlinkFamily(ipv6), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
 	})
@@ -90,10 +90,10 @@ func (s *nsHandle) defaultRoutes(ipv6 bool) (hopsOfAll []defaultRoute, err error
 				continue // the link was deleted meanwhile
 			}
 			gateway, _ := netip.AddrFromSlice(h.Gw)
-			hopsOfAll = append(hopsOfAll, defaultRoute{link.Attrs().Name, gateway.Unmap(), source.Unmap()})
+			defaults = append(defaults, defaultRoute{link.Attrs().Name, gateway.Unmap(), source.Unmap()})
 		}
 	}
-	return hopsOfAll, nil
+	return defaults, nil
 }
 
 // readMachineView reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can
@@ -127,22 +127,22 @@ func (s *nsHandle) readMachineView(ipv6 bool) (m machineView, err error) {
 			return m, fmt.Errorf("list addresses of %s in %s: %w", a.Name, s.ns, err)
 		}
 
-		for _, have := range addrs {
-			const passing = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
-			if have.Scope != unix.RT_SCOPE_UNIVERSE || (ipv6 && have.Flags&passing != 0) {
+		for _, addr := range addrs {
+			const unusableFlags = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
+			if addr.Scope != unix.RT_SCOPE_UNIVERSE || (ipv6 && addr.Flags&unusableFlags != 0) {
 				continue
 			}
 
 			n := MachineNetwork{
 				Interface:   a.Name,
-				Addr:        toPrefix(have.IPNet),
+				Addr:        toPrefix(addr.IPNet),
 				IsVirtual:   guest,
-				lowPriority: have.IP.IsLinkLocalUnicast() || (ipv6 && have.Flags&unix.IFA_F_DEPRECATED != 0),
+				lowPriority: addr.IP.IsLinkLocalUnicast() || (ipv6 && addr.Flags&unix.IFA_F_DEPRECATED != 0),
 			}
 
-			for _, way := range m.defaultRoutes {
-				if way.link == a.Name && way.gateway.IsValid() && n.Addr.Masked().Contains(way.gateway) {
-					n.Routers = append(n.Routers, way.gateway)
+			for _, route := range m.defaultRoutes {
+				if route.link == a.Name && route.gateway.IsValid() && n.Addr.Masked().Contains(route.gateway) {
+					n.Routers = append(n.Routers, route.gateway)
 				}
 			}
 			m.networks = append(m.networks, n)

@@ -15,23 +15,23 @@ import (
 // for each connection, so the rules need no update when the uplink changes.
 func (b boundary) clampMSS(t tableBuilder) {
 	const flagsOffset, syn, mssOption = 13, 0x02, 2
-	number := func(kind uint16, v uint32) []byte { return encodeAttr(kind, binary.BigEndian.AppendUint32(nil, v)) }
+	u32Attr := func(kind uint16, v uint32) []byte { return encodeAttr(kind, binary.BigEndian.AppendUint32(nil, v)) }
 	const sourceRegister = 7 // NFTA_EXTHDR_SREG
 
-	load := append(number(unix.NFTA_RT_DREG, uint32(nfnl.R(0))), number(unix.NFTA_RT_KEY, unix.NFT_RT_TCPMSS)...)
+	load := append(u32Attr(unix.NFTA_RT_DREG, uint32(nfnl.R(0))), u32Attr(unix.NFTA_RT_KEY, unix.NFT_RT_TCPMSS)...)
 
 	store := encodeAttr(unix.NFTA_EXTHDR_TYPE, []byte{mssOption})
-	store = append(store, number(unix.NFTA_EXTHDR_OFFSET, 2)...)
-	store = append(store, number(unix.NFTA_EXTHDR_LEN, 2)...)
-	store = append(store, number(unix.NFTA_EXTHDR_OP, unix.NFT_EXTHDR_OP_TCPOPT)...)
-	store = append(store, number(sourceRegister, uint32(nfnl.R(0)))...)
+	store = append(store, u32Attr(unix.NFTA_EXTHDR_OFFSET, 2)...)
+	store = append(store, u32Attr(unix.NFTA_EXTHDR_LEN, 2)...)
+	store = append(store, u32Attr(unix.NFTA_EXTHDR_OP, unix.NFT_EXTHDR_OP_TCPOPT)...)
+	store = append(store, u32Attr(sourceRegister, uint32(nfnl.R(0)))...)
 
 	// As nft does, swap the bytes: the kernel loads the size in the machine's order.
-	swap := append(number(unix.NFTA_BYTEORDER_SREG, uint32(nfnl.R(0))),
-		number(unix.NFTA_BYTEORDER_DREG, uint32(nfnl.R(0)))...)
-	swap = append(swap, number(unix.NFTA_BYTEORDER_OP, unix.NFT_BYTEORDER_HTON)...)
-	swap = append(swap, number(unix.NFTA_BYTEORDER_LEN, 2)...)
-	swap = append(swap, number(unix.NFTA_BYTEORDER_SIZE, 2)...)
+	swap := append(u32Attr(unix.NFTA_BYTEORDER_SREG, uint32(nfnl.R(0))),
+		u32Attr(unix.NFTA_BYTEORDER_DREG, uint32(nfnl.R(0)))...)
+	swap = append(swap, u32Attr(unix.NFTA_BYTEORDER_OP, unix.NFT_BYTEORDER_HTON)...)
+	swap = append(swap, u32Attr(unix.NFTA_BYTEORDER_LEN, 2)...)
+	swap = append(swap, u32Attr(unix.NFTA_BYTEORDER_SIZE, 2)...)
 
 	clamp := exprs{
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
@@ -41,10 +41,10 @@ func (b boundary) clampMSS(t tableBuilder) {
 	}
 
 	var rules []exprs
-	for _, end := range []nfnl.MetaKey{nfnl.MetaIIFName, nfnl.MetaOIFName} {
-		ours := matchLink(end, nfnl.Equal, b.hostLink)
+	for _, direction := range []nfnl.MetaKey{nfnl.MetaIIFName, nfnl.MetaOIFName} {
+		ours := matchLink(direction, nfnl.Equal, b.hostLink)
 		if b.hostNode != nil {
-			ours = matchLinkPrefix(end, podLinkPrefix)
+			ours = matchLinkPrefix(direction, podLinkPrefix)
 		}
 		rules = append(rules, allOf(ours, clamp))
 	}

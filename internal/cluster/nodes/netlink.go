@@ -228,14 +228,14 @@ func (s *nsHandle) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 }
 
 // setRoutes adds the wanted routes, and deletes our other routes for which belongs returns true.
-func (s *nsHandle) setRoutes(wanted []netlink.Route, belongs func(netlink.Route) bool) error {
+func (s *nsHandle) setRoutes(wanted []netlink.Route, mayDelete func(netlink.Route) bool) error {
 	have, err := s.listOwnRoutes()
 	if err != nil {
 		return err
 	}
 
 	for _, r := range have {
-		if !belongs(r) || slices.ContainsFunc(wanted, func(w netlink.Route) bool { return sameRoute(w, r) }) {
+		if !mayDelete(r) || slices.ContainsFunc(wanted, func(w netlink.Route) bool { return sameRoute(w, r) }) {
 			continue
 		}
 		if err := s.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {

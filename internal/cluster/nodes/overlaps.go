@@ -23,7 +23,7 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 
 	for _, node := range n.config.Nodes {
 		for _, a := range node.Addrs {
-			if way, err := n.host.RouteGet(a.AsSlice()); err != nil || way[0].LinkIndex != link.Attrs().Index {
+			if routes, err := n.host.RouteGet(a.AsSlice()); err != nil || routes[0].LinkIndex != link.Attrs().Index {
 				return append(found, HostProblem{
 					Broken:       true,
 					BlockedPaths: HostToNodes | PodsToHost | PodsToOutside,

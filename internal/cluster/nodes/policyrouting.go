@@ -55,15 +55,15 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		return fmt.Errorf("list policy rules in %s: %w", h.ns, err)
 	}
 
-	first := mainTablePriority
+	firstForeign := mainTablePriority
 	for _, r := range rules {
 		// No rule can come before one with priority 0.
 		if r.Protocol != uint8(routeProtocol) && r.Priority > 0 && r.Table != unix.RT_TABLE_LOCAL {
-			first = min(first, r.Priority)
+			firstForeign = min(firstForeign, r.Priority)
 		}
 	}
 
-	if first == mainTablePriority {
+	if firstForeign == mainTablePriority {
 		ranges = nil
 	}
 
@@ -72,7 +72,7 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		if r.Protocol != uint8(routeProtocol) || r.SuppressIfgroup != routeMetric(h.instance) {
 			continue
 		}
-		if dst := toPrefix(r.Dst); r.Priority < first && slices.Contains(ranges, dst) {
+		if dst := toPrefix(r.Dst); r.Priority < firstForeign && slices.Contains(ranges, dst) {
 			kept = append(kept, dst)
 		} else if err := h.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("delete %s in %s: %w", r, h.ns, err)
@@ -85,7 +85,7 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		}
 
 		r := netlink.NewRule()
-		r.Priority = first - 1
+		r.Priority = firstForeign - 1
 		r.Dst = toIPNet(p)
 		r.Table = unix.RT_TABLE_MAIN
 		r.Protocol = uint8(routeProtocol)

@@ -27,8 +27,8 @@ func Preflight(cfg Config) (PreflightResult, error) {
 		return PreflightResult{}, err
 	}
 
-	var f PreflightResult
-	if f.Overlaps, err = findOverlaps(host, cfg); err != nil {
+	var result PreflightResult
+	if result.Overlaps, err = findOverlaps(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
 
@@ -40,17 +40,17 @@ func Preflight(cfg Config) (PreflightResult, error) {
 	for _, known := range []struct{ chain, name string }{{dockerChain, "Docker"}, {"ufw-before-forward", "ufw"},
 		{forwardChain, "iptables"}} {
 		if hasChain(chains, known.chain) {
-			f.OpenedFirewalls = append(f.OpenedFirewalls, known.name)
+			result.OpenedFirewalls = append(result.OpenedFirewalls, known.name)
 		}
 	}
 
-	if f.Notices, err = hostTrafficNotices(host, cfg); err != nil {
+	if result.Notices, err = hostTrafficNotices(host, cfg); err != nil {
 		return PreflightResult{}, err
 	}
 
 	forwarding, err := firewall{host, cfg.Name, newBoundaries(cfg)}.foreignFirewallNotices()
-	f.Notices = append(f.Notices, forwarding...)
-	return f, err
+	result.Notices = append(result.Notices, forwarding...)
+	return result, err
 }
 
 // hostTrafficNotices returns a notice for each chain that would drop packets between the host and the cluster, and that

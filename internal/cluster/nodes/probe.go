@@ -64,13 +64,13 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 		return p.problems, nil
 	}
 
-	linked := n.connectedNodes()
-	if len(linked) == 0 {
+	connected := n.connectedNodes()
+	if len(connected) == 0 {
 		clear(p.failures)
 		return nil, nil
 	}
 
-	node := linked[p.round%len(linked)]
+	node := connected[p.round%len(connected)]
 	b := n.host.boundaries[0]
 	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes",
 		n.host.describeSuspectChains)

@@ -35,17 +35,17 @@ func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
 		}
 
 		state := "has no carrier"
-		cure := "check its cable or wireless connection"
+		fix := "check its cable or wireless connection"
 		if link.Attrs().Flags&net.FlagUp == 0 {
 			state = "is down"
-			cure = "run: ip link set " + link.Attrs().Name + " up"
+			fix = "run: ip link set " + link.Attrs().Name + " up"
 		}
 
 		f := HostProblem{
 			Broken:       true,
 			BlockedPaths: LANToServices,
 			Text: fmt.Sprintf(
-				"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, cure),
+				"link %s %s, so other machines do not reach Services; %s", link.Attrs().Name, state, fix),
 		}
 		if !slices.Contains(found, f) {
 			found = append(found, f)

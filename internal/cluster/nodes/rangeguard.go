@@ -50,16 +50,16 @@ func (b boundary) guardRanges(t tableBuilder) {
 	addr := b.PodCIDR.Addr()
 	length := uint32(addr.BitLen() / 8)
 	t.addSet(nfnl.Set{Name: clusterIPSet, KeyType: addrType(addr), KeyLen: length}, listed...)
-	taken := []exprs{{nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
+	inUse := []exprs{{nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 		nfnl.Lookup(clusterIPSet, nfnl.R(0))}}
 	for _, p := range b.nodePodCIDRs {
-		taken = append(taken, matchDst(p))
+		inUse = append(inUse, matchDst(p))
 	}
 
 	if b.hostNode != nil {
-		b.guardHostNode(t, taken)
+		b.guardHostNode(t, inUse)
 	} else {
-		b.guardUplink(t, taken)
+		b.guardUplink(t, inUse)
 	}
 }
 
@@ -68,7 +68,7 @@ func (b boundary) guardRanges(t tableBuilder) {
 // machines in the ranges.
 //
 // Routes could not do this: they would override a user's route of a whole range to a node.
-func (b boundary) guardUplink(t tableBuilder, taken []exprs) {
+func (b boundary) guardUplink(t tableBuilder, inUse []exprs) {
 	rules := []exprs{allOf(matchEstablished(), accept()), allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, "lo"), accept())}
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // of any instance
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), accept()))
@@ -81,7 +81,7 @@ func (b boundary) guardUplink(t tableBuilder, taken []exprs) {
 	// A reset ends a connection at once. ICMP errors are rate-limited, and reach the host's own sockets a second late.
 	reset := exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
 		nfnl.Counter(), nfnl.RejectReset()}
-	for _, to := range taken {
+	for _, to := range inUse {
 		rules = append(rules, allOf(to, reset), allOf(to, b.rejectUnreachable()))
 	}
 
@@ -95,7 +95,7 @@ func (b boundary) guardUplink(t tableBuilder, taken []exprs) {
 // guardHostNode drops packets from other machines to the pods and ClusterIPs of a Host node, because any machine on the
 // network could add a route to them. Only port 53 of the cluster's DNS addresses is open. Within hostOwnedRanges, it
 // guards only the addresses that the cluster uses, and never the machine's own.
-func (b boundary) guardHostNode(t tableBuilder, taken []exprs) {
+func (b boundary) guardHostNode(t tableBuilder, inUse []exprs) {
 	rules := []exprs{
 		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
 		allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix), accept()),
@@ -106,14 +106,14 @@ func (b boundary) guardHostNode(t tableBuilder, taken []exprs) {
 		rules = append(rules, allOf(matchDst(singleIPPrefix(a)), toDNS, accept()), allOf(matchDst(singleIPPrefix(a)), drop()))
 	}
 
-	if spared := b.hostOwnedRanges(); len(spared) > 0 {
-		for _, p := range spared {
+	if hostOwned := b.hostOwnedRanges(); len(hostOwned) > 0 {
+		for _, p := range hostOwned {
 			rules = append(rules, b.hostNode.localAddrs.rules(matchDst(p), accept())...)
 		}
-		for _, to := range taken {
+		for _, to := range inUse {
 			rules = append(rules, allOf(to, drop()))
 		}
-		for _, p := range spared {
+		for _, p := range hostOwned {
 			rules = append(rules, allOf(matchDst(p), accept()))
 		}
 	}

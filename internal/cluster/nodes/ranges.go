@@ -132,8 +132,8 @@ func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 
 	_, routes = splitDefaults(routes)
 	for _, r := range routes {
-		name, theirs := names[r.LinkIndex]
-		ours := (r.LinkIndex != 0 && !theirs) || r.Protocol == routeProtocol
+		name, onForeignLink := names[r.LinkIndex]
+		ours := (r.LinkIndex != 0 && !onForeignLink) || r.Protocol == routeProtocol
 		dst := toPrefix(r.Dst)
 		// The kernel adds a route for an IPv6 address on lo.
 		ours = ours || (r.LinkIndex == loopbackIndex && dst.IsSingleIP() && slices.Contains(c.DataPath.Addrs, dst.Addr()))

@@ -154,21 +154,21 @@ func (n *Network) Findings() []HostProblem {
 
 // reconcile runs the steps that the changes concern.
 func (n *Network) reconcile(ctx context.Context, changed changeSet) {
-	k := &n.reconciler
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	state := &n.reconciler
+	state.mu.Lock()
+	defer state.mu.Unlock()
 
-	if generation, err := n.host.nft.Generation(); err != nil || generation != k.generation {
-		k.generation = generation
+	if generation, err := n.host.nft.Generation(); err != nil || generation != state.generation {
+		state.generation = generation
 		changed = changed | rulesetChanged
 	}
-	if k.ingress.refresh() { // the same rules must be checked against other ports
+	if state.ingress.refresh() { // the same rules must be checked against other ports
 		changed |= rulesetChanged
 	}
 
 	steps := n.steps()
-	if k.results == nil {
-		k.results = make([]stepResult, len(steps))
+	if state.results == nil {
+		state.results = make([]stepResult, len(steps))
 	}
 
 	var problems []HostProblem
@@ -176,7 +176,7 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 		if ctx.Err() != nil {
 			return
 		}
-		r := &k.results[i]
+		r := &state.results[i]
 		retry := r.failures > 0 && changed&ticked != 0
 		if changed&s.triggers != 0 || retry {
 			r.update(ctx, s)
@@ -191,15 +191,15 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 	}
 
 	for _, f := range problems {
-		if !slices.Contains(k.findings, f) {
+		if !slices.Contains(state.findings, f) {
 			n.host.log.Warn("found a problem on the host", "problem", f.Text)
 		}
 	}
 
-	k.findingsMu.Lock()
-	defer k.findingsMu.Unlock()
+	state.findingsMu.Lock()
+	defer state.findingsMu.Unlock()
 
-	k.findings = problems
+	state.findings = problems
 }
 
 // update runs a step. Only repeated errors are reported: a step may fail because another program is changing the same

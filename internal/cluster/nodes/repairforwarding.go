@@ -14,13 +14,13 @@ import (
 // repairForwarding turns forwarding on again after another program has turned it off, as `sysctl --system` may.
 func (h *host) repairForwarding(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
-		var now []sysctlChange
+		var current []sysctlChange
 		err := h.ns.Do(func() (err error) {
-			now, err = observeForwarding(b.isIPv6(), b.hostLink)
+			current, err = observeForwarding(b.isIPv6(), b.hostLink)
 			return err
 		})
-		if err == nil && len(now) > 0 {
-			err = h.reenableForwarding(now)
+		if err == nil && len(current) > 0 {
+			err = h.reenableForwarding(current)
 		}
 		if err == nil && !b.isIPv6() { // IPv6 has no such switch for each link
 			found, err = h.repairLinkForwarding(b)
@@ -35,25 +35,25 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 // reenableForwarding turns forwarding on again. It records the current sysctls as those to restore, because they are
 // the user's latest choice. The filter then keeps the host's other networks apart, even if the host was a router
 // before.
-func (h *host) reenableForwarding(now []sysctlChange) error {
-	family := familyPath(now[0].Name)
+func (h *host) reenableForwarding(toRestore []sysctlChange) error {
+	family := familyPath(toRestore[0].Name)
 	for _, old := range h.originalSysctls {
-		renewed := slices.ContainsFunc(now, func(s sysctlChange) bool { return s.Name == old.Name })
+		renewed := slices.ContainsFunc(toRestore, func(s sysctlChange) bool { return s.Name == old.Name })
 		if familyPath(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
-			now = append(now, old)
+			toRestore = append(toRestore, old)
 		}
 	}
 
-	if err := h.journal.record(func() { h.journal.Sysctls = now }); err != nil {
+	if err := h.journal.record(func() { h.journal.Sysctls = toRestore }); err != nil {
 		return err
 	}
 
-	h.originalSysctls = now
+	h.originalSysctls = toRestore
 	if err := h.setTables(h.originalSysctls, h.uplinks); err != nil {
 		return err
 	}
 
-	h.log.Info("turning forwarding on again", "parameter", now[0].Name)
+	h.log.Info("turning forwarding on again", "parameter", toRestore[0].Name)
 	return h.setSysctls(h.ns, forwardingSysctls(h.boundaries, h.originalSysctls))
 }
 

@@ -78,7 +78,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 
 	c := n.host.clusterAddrs()
 	batch := nfnl.NewBatch()
-	spared := c.layout.Load().hostOwnedRanges()
+	hostOwned := c.layout.Load().hostOwnedRanges()
 	for _, b := range n.host.boundaries {
 		var gone, fresh []nfnl.Element
 		for _, a := range removed {
@@ -94,7 +94,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 		for a, service := range added {
 			if b.inFamily(a) {
 				c.clusterIPs[a] = service
-				if prefixesContain(spared, a) {
+				if prefixesContain(hostOwned, a) {
 					c.overlappingIPs[a] = true
 				}
 				if b.belongsInClusterIPSet(a) {
@@ -157,9 +157,9 @@ func (n *Network) updateRangeLayout() error {
 	c.layout.Store(next)
 	c.tablesStale = true
 	clear(c.overlappingIPs)
-	spared := next.hostOwnedRanges()
+	hostOwned := next.hostOwnedRanges()
 	for a := range c.clusterIPs {
-		if prefixesContain(spared, a) {
+		if prefixesContain(hostOwned, a) {
 			c.overlappingIPs[a] = true
 		}
 	}
@@ -195,9 +195,9 @@ func (n *Network) repairRangeGuard(context.Context) (found []HostProblem, err er
 		}
 	}
 
-	const enough = 5
+	const maxFindings = 5
 	for _, a := range slices.SortedFunc(maps.Keys(c.overlappingIPs), netip.Addr.Compare) {
-		if len(found) < enough && !slices.Contains(c.resolvers, a) {
+		if len(found) < maxFindings && !slices.Contains(c.resolvers, a) {
 			report(a, "in a network of this machine")
 		}
 	}

@@ -65,7 +65,7 @@ func zoneBlockedBy(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Pa
 	}
 
 	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
-	advice, cure := openPortsFix(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
+	advice, fix := openPortsFix(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)
-	return HostProblem{Broken: true, Text: blockingText(place, ch, problem, advice, cure)}, nil
+	return HostProblem{Broken: true, Text: blockingText(place, ch, problem, advice, fix)}, nil
 }

@@ -123,32 +123,32 @@ func (e *Evaluator) evalChain(name string) (o Outcome) {
 	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
 	e.recordError(err)
 	for i, r := range rules {
-		v, certain := e.evalRule(r)
-		if v == nil {
+		verdict, surelyMatches := e.evalRule(r)
+		if verdict == nil {
 			continue
 		}
 
-		ends := true
-		switch v.Code {
+		endsChain := true
+		switch verdict.Code {
 		case nfnl.Drop:
 			o.droppedBy = fmt.Sprintf("rule %d of the chain %s", i+1, name)
 		case nfnl.Return:
 			o.returns = true
 		case unix.NFT_CONTINUE:
-			ends = false
+			endsChain = false
 		case nfnl.Jump, nfnl.Goto:
-			inner := e.evalChain(v.Chain)
+			inner := e.evalChain(verdict.Chain)
 			if inner.droppedBy != "" {
 				o.droppedBy = inner.droppedBy
 			}
 			o.accepts = o.accepts || inner.accepts
-			o.returns = o.returns || (v.Code == nfnl.Goto && inner.returns)
-			ends = v.Code == nfnl.Goto || !inner.returns
+			o.returns = o.returns || (verdict.Code == nfnl.Goto && inner.returns)
+			endsChain = verdict.Code == nfnl.Goto || !inner.returns
 		default:
 			o.accepts = true
 		}
 
-		if o.accepts || (ends && certain) {
+		if o.accepts || (endsChain && surelyMatches) {
 			return o
 		}
 	}
@@ -164,13 +164,13 @@ func (e *Evaluator) recordError(err error) {
 }
 
 // evalRule returns the verdict of a rule, or nil if it has none or does not match.
-func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
+func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, surelyMatches bool) {
 	var regs registers
 	mayAccept := &nfnl.Verdict{Code: nfnl.Accept}
-	certain = true
+	surelyMatches = true
 	for _, x := range r.Exprs {
-		number := func(kind uint16) uint32 { return nfnl.DecodeU32(nfnl.Attr(x.Data, kind)) }
-		data := func(kind uint16) []byte {
+		u32Attr := func(kind uint16) uint32 { return nfnl.DecodeU32(nfnl.Attr(x.Data, kind)) }
+		dataAttr := func(kind uint16) []byte {
 			b, _ := nfnl.DecodeData(nfnl.Attr(x.Data, kind))
 			return b
 		}
@@ -179,46 +179,46 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 		switch x.Name {
 		case "counter", "log":
 		case "meta":
-			regs.store(number(unix.NFTA_META_DREG), e.loadMeta(number(unix.NFTA_META_KEY)))
+			regs.store(u32Attr(unix.NFTA_META_DREG), e.loadMeta(u32Attr(unix.NFTA_META_KEY)))
 		case "ct":
-			regs.store(number(unix.NFTA_CT_DREG), e.loadConntrack(number(unix.NFTA_CT_KEY)))
+			regs.store(u32Attr(unix.NFTA_CT_DREG), e.loadConntrack(u32Attr(unix.NFTA_CT_KEY)))
 		case "payload":
-			header := e.loadHeader(number(unix.NFTA_PAYLOAD_BASE))
-			value := header.slice(number(unix.NFTA_PAYLOAD_OFFSET), number(unix.NFTA_PAYLOAD_LEN))
-			regs.store(number(unix.NFTA_PAYLOAD_DREG), value)
+			header := e.loadHeader(u32Attr(unix.NFTA_PAYLOAD_BASE))
+			value := header.slice(u32Attr(unix.NFTA_PAYLOAD_OFFSET), u32Attr(unix.NFTA_PAYLOAD_LEN))
+			regs.store(u32Attr(unix.NFTA_PAYLOAD_DREG), value)
 		case "bitwise":
-			source := regs.load(number(unix.NFTA_BITWISE_SREG), number(unix.NFTA_BITWISE_LEN))
-			result := source.bitwise(data(unix.NFTA_BITWISE_MASK), data(unix.NFTA_BITWISE_XOR))
-			regs.store(number(unix.NFTA_BITWISE_DREG), result)
+			source := regs.load(u32Attr(unix.NFTA_BITWISE_SREG), u32Attr(unix.NFTA_BITWISE_LEN))
+			result := source.bitwise(dataAttr(unix.NFTA_BITWISE_MASK), dataAttr(unix.NFTA_BITWISE_XOR))
+			regs.store(u32Attr(unix.NFTA_BITWISE_DREG), result)
 		case "cmp":
-			with := data(unix.NFTA_CMP_DATA)
-			matches, known = regs.load(number(unix.NFTA_CMP_SREG), uint32(len(with))).compare(number(unix.NFTA_CMP_OP), with)
+			with := dataAttr(unix.NFTA_CMP_DATA)
+			matches, known = regs.load(u32Attr(unix.NFTA_CMP_SREG), uint32(len(with))).compare(u32Attr(unix.NFTA_CMP_OP), with)
 		case "lookup":
 			var element nfnl.Element
 			element, matches, known = e.lookupElement(nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
-				number(unix.NFTA_LOOKUP_SREG))
+				u32Attr(unix.NFTA_LOOKUP_SREG))
 			if nfnl.Attr(x.Data, unix.NFTA_LOOKUP_DREG) == nil {
-				matches = matches != (number(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
+				matches = matches != (u32Attr(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
 			} else if element.Verdict != nil {
-				return element.Verdict, certain
+				return element.Verdict, surelyMatches
 			} else if matches || !known {
 				return mayAccept, false
 			}
 		case "immediate":
 			if _, v := nfnl.DecodeData(nfnl.Attr(x.Data, unix.NFTA_IMMEDIATE_DATA)); v != nil {
-				return v, certain
+				return v, surelyMatches
 			}
-			regs.store(number(unix.NFTA_IMMEDIATE_DREG), knownBits(data(unix.NFTA_IMMEDIATE_DATA)))
+			regs.store(u32Attr(unix.NFTA_IMMEDIATE_DREG), knownBits(dataAttr(unix.NFTA_IMMEDIATE_DATA)))
 		case "match":
 			matches, known = e.evalXTablesMatch(x)
 		case "reject":
-			return &nfnl.Verdict{Code: nfnl.Drop}, certain
+			return &nfnl.Verdict{Code: nfnl.Drop}, surelyMatches
 		case "queue", "synproxy":
 			return mayAccept, false
 		case "target":
 			switch nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_TARGET_NAME)) {
 			case "REJECT":
-				return &nfnl.Verdict{Code: nfnl.Drop}, certain
+				return &nfnl.Verdict{Code: nfnl.Drop}, surelyMatches
 			case "NFQUEUE", "SYNPROXY":
 				return mayAccept, false
 			}
@@ -230,7 +230,7 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, certain bool) {
 		if known && !matches {
 			return nil, true
 		}
-		certain = certain && known
+		surelyMatches = surelyMatches && known
 	}
 	return nil, true
 }
@@ -320,14 +320,14 @@ func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 	case "tcp", "multiport":
 		return false, e.Port != 0 && excludesPort(x, e.Port)
 	case "conntrack": // see xtables.MatchState
-		const matchFlags, stateMask, stateSNAT = 146, 150, 1 << 6
+		const matchFlagsAt, stateMaskAt, stateSNAT = 146, 150, 1 << 6
 		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
 		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // and nothing is inverted
-		if nfnl.DecodeU32(nfnl.Attr(x.Data, unix.NFTA_MATCH_REV)) < 2 || len(info) < stateMask+2 ||
-			!bytes.Equal(info[matchFlags:stateMask], onlyState) {
+		if nfnl.DecodeU32(nfnl.Attr(x.Data, unix.NFTA_MATCH_REV)) < 2 || len(info) < stateMaskAt+2 ||
+			!bytes.Equal(info[matchFlagsAt:stateMaskAt], onlyState) {
 			break
 		}
-		wanted := uint32(binary.NativeEndian.Uint16(info[stateMask:]))
+		wanted := uint32(binary.NativeEndian.Uint16(info[stateMaskAt:]))
 		matches = wanted&e.conntrackState() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
 		return matches, matches || wanted&stateSNAT == 0
 	}
@@ -342,17 +342,17 @@ func excludesPort(x nfnl.Expr, port uint16) bool {
 		return binary.NativeEndian.Uint16(info[first:]) <= port && port <= binary.NativeEndian.Uint16(info[last:])
 	}
 	if nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) == "tcp" {
-		const ports, inverted = 4, 11
-		return len(info) > inverted && info[inverted] == 0 && !between(ports, ports+2)
+		const portsAt, invertedAt = 4, 11
+		return len(info) > invertedAt && info[invertedAt] == 0 && !between(portsAt, portsAt+2)
 	}
 
-	const ofDestination, most, ports, isRange, inverted = 1, 15, 2, 32, 47
-	if len(info) <= inverted || info[0] != ofDestination || info[inverted] != 0 {
+	const ofDestination, maxPorts, portsAt, isRangeAt, invertedAt = 1, 15, 2, 32, 47
+	if len(info) <= invertedAt || info[0] != ofDestination || info[invertedAt] != 0 {
 		return false
 	}
 
-	for i := range min(int(info[1]), most) {
-		if at := ports + 2*i; between(at, at) || (info[isRange+i] != 0 && between(at, at+2)) {
+	for i := range min(int(info[1]), maxPorts) {
+		if at := portsAt + 2*i; between(at, at) || (info[isRangeAt+i] != 0 && between(at, at+2)) {
 			return false
 		}
 	}
