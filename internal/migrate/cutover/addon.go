@@ -39,6 +39,7 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 	savedKey := savedStateAnnotation + "-" + addon
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
 	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(configMap *corev1.ConfigMap) error {
+		// A switch saves the original text in an annotation. Enabling the add-on consumes that annotation.
 		text := configMap.Data[kubeadm.ConfigMapKey]
 		original, disabledBySwitch := configMap.Annotations[savedKey]
 		if !disabled {
@@ -51,6 +52,7 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 		case err != nil: // the cluster works without the edit
 			a.logf("warning: %v", err)
 			return nil
+		// The add-on already has the wanted state.
 		case edited == text:
 			return nil
 		case disabled:
@@ -59,7 +61,7 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 			a.logf("%s: %[1]s.disabled stays true in ConfigMap %s, because no switch has set it",
 				component, kubeadm.ConfigMapName)
 			return nil
-		case textAfterSwitch == text: // not edited since the switch
+		case textAfterSwitch == text: // nobody has edited the text since the switch, so restore it byte for byte
 			edited = original
 		}
 

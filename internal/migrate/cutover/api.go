@@ -92,6 +92,7 @@ func patchObject[T metav1.Object](ctx context.Context, e *env, api patchClient[T
 			return err
 		}
 
+		// Leave the resource version out of "before", so that it shows up in the patch as a changed field.
 		version := obj.GetResourceVersion()
 		obj.SetResourceVersion("")
 		before, _ := json.Marshal(obj) // API objects can always be encoded

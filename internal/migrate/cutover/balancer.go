@@ -60,6 +60,7 @@ func (b *lbMigration) agentsCanPeer() bool {
 // migrateNodes runs the whole load balancer migration, one group of nodes at a time. If a group fails, only that group
 // is rolled back.
 func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) error {
+	// No speaker runs, so there is no node to hand over. Only make sure that the rest of MetalLB is stopped.
 	if b.Direction == Switch && !preflight.AnyRunning(b.sets) {
 		return b.stopMetalLB(ctx)
 	}
@@ -68,7 +69,8 @@ func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) err
 		return preflight.IsStopped(set) || set.Annotations[savedStateAnnotation] != ""
 	}
 	if b.Direction == Revert && !slices.ContainsFunc(b.sets, wasMigrated) {
-		// Skip the handover: rolling back a failed step would give minato a node that it never had.
+		// No switch has touched MetalLB, so skip the handover. If a step of it failed, the rollback would give minato a node
+		// that it never had.
 		return runSteps(ctx, b.startController, b.restoreMetalLB)
 	}
 
@@ -123,6 +125,7 @@ func (b *lbMigration) nodeGroups() [][]string {
 		slices.Reverse(groups)
 	}
 
+	// Move the group of the node that the user chose to the front.
 	hasFirstNode := func(nodes []string) bool { return slices.Contains(nodes, b.FirstNode) }
 	if i := slices.IndexFunc(groups, hasFirstNode); i > 0 {
 		groups = slices.Concat(groups[i:i+1], groups[:i], groups[i+1:])
@@ -150,6 +153,7 @@ func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes [
 	to := map[Direction]string{Switch: "minato", Revert: "MetalLB"}[direction]
 	b.logf("loadbalancer: handing over %s to %s", preflight.AbbreviateList(nodes), to)
 
+	// Change the node label that decides whether MetalLB or the agent holds a node's sessions.
 	err := forEachNodeInBatches(ctx, nodes, func(node string) error {
 		if direction == Switch && b.hasSpeaker[node] {
 			if err := b.awaitAgent(ctx, node); err != nil {
@@ -162,6 +166,7 @@ func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes [
 		return err
 	}
 
+	// Wait until MetalLB's pods are gone (Switch) or ready (Revert), and the new speaker has its sessions.
 	err = forEachNodeInBatches(ctx, nodes, func(node string) error {
 		if err := b.awaitMetalLBPods(ctx, node, direction == Revert); err != nil {
 			return err
@@ -198,6 +203,7 @@ func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nod
 			"waits for no session at all"
 	}
 
+	// An interrupted run is not rolled back.
 	if ctx.Err() != nil {
 		return cause
 	}
@@ -227,9 +233,11 @@ func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nod
 			cause, opposite, preflight.AbbreviateList(migrated), advice)
 	}
 
+	// No node is left migrated, so undo the preparations too, and close the journal entry.
 	rolledBackErr := fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice)
 	finishErr := b.finishMigration(ctx, opposite)
-	journalErr := b.journal.removeEntry(ctx, unit, opposite == Revert)
+	removeGuard := opposite == Revert // MetalLB serves again
+	journalErr := b.journal.removeEntry(ctx, unit, removeGuard)
 	return errors.Join(rolledBackErr, finishErr, journalErr)
 }
 

@@ -20,7 +20,8 @@ import (
 // enterSharedState configures MetalLB to run only on nodes without the exclusion label. No node is handed over yet.
 func (b *lbMigration) enterSharedState(ctx context.Context) error {
 	if !preflight.AnyRunning(b.sets) {
-		// Every agent must see the label on its node before it sees a MetalLB pod.
+		// MetalLB is stopped, so all nodes are minato's. Label them before MetalLB restarts: every agent must see the label
+		// on its node before it sees a MetalLB pod.
 		nodes, err := b.listNodes(ctx)
 		for _, n := range nodes {
 			if err == nil {
@@ -37,6 +38,7 @@ func (b *lbMigration) enterSharedState(ctx context.Context) error {
 		return b.patchDaemonSets(ctx, b.fenceDaemonSet)
 	}
 
+	// In a revert, start MetalLB again, but keep it off the labeled nodes.
 	resumeFenced := func(set *appsv1.DaemonSet) error {
 		return errors.Join(resumeDaemonSet(set), b.fenceDaemonSet(set))
 	}
@@ -58,6 +60,7 @@ func (b *lbMigration) startController(ctx context.Context) error {
 	workloads := deployments{b.migrator}
 	for _, controller := range b.controllers {
 		_, stoppedBySwitch := controller.Annotations[savedStateAnnotation]
+		// A controller that the user has scaled to zero stays stopped.
 		if !stoppedBySwitch && preflight.Replicas(controller) == 0 {
 			continue
 		}
@@ -97,6 +100,7 @@ func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 		}
 	}
 
+	// Stop each DaemonSet by binding its pods to a node that does not exist.
 	err := b.patchDaemonSets(ctx, func(set *appsv1.DaemonSet) error {
 		set.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
 		return restorePlacement(set)
@@ -108,7 +112,7 @@ func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 	return runSteps(ctx, b.awaitMetalLBGone, sleepForPropagation, b.unlabelNodes)
 }
 
-// awaitMetalLBGone waits until no MetalLB pod is left that would keep minato from allocating addresses.
+// awaitMetalLBGone waits until no MetalLB pod is running. minato allocates no addresses while one is.
 func (b *lbMigration) awaitMetalLBGone(ctx context.Context) error {
 	return b.retry(ctx, "wait for MetalLB to stop", func() error {
 		pods, err := b.Client.CoreV1().Pods(b.cluster.PoolNamespace()).List(ctx, metav1.ListOptions{})
@@ -134,6 +138,7 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 		return err
 	}
 
+	// Restore the original affinity, but hold back the rolling update until the pods are marked as current.
 	err := b.patchDaemonSets(ctx, func(set *appsv1.DaemonSet) error {
 		err := restorePlacement(set)
 		disableRollingUpdate(set)
@@ -149,14 +154,15 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 		}
 	}
 
+	// Now the original update strategy can return without restarting a pod.
 	if err := b.patchDaemonSets(ctx, restorePlacement); err != nil {
 		return err
 	}
 	return b.patchDaemonSets(ctx, releaseManagedFields)
 }
 
-// markPodsCurrent relabels the pods created from the fenced template with the revision hash of the current template, so
-// that the DaemonSet controller does not replace them.
+// markPodsCurrent keeps the DaemonSet controller from replacing the pods that started during the migration, when the
+// template had an extra node affinity (see fenceDaemonSet). It labels them with the current template's revision hash.
 func (b *lbMigration) markPodsCurrent(ctx context.Context, set *appsv1.DaemonSet) error {
 	const revisionLabel = appsv1.DefaultDaemonSetUniqueLabelKey
 	fenced := set.DeepCopy()
@@ -234,6 +240,7 @@ func (b *lbMigration) awaitMetalLBPods(ctx context.Context, nodeName string, wan
 		err := b.retry(ctx, "wait for DaemonSet "+set.Name+" on "+nodeName, func() error {
 			pods, err := b.listPods(ctx, set.Namespace, set.Spec.Selector, nodeName)
 			switch {
+			// If the pods should be gone, any pod is an error. requireNoPods also passes on a listing error.
 			case err != nil || !wantReady:
 				return requireNoPods(pods, err)
 			case slices.ContainsFunc(pods, isPodReady) || !preflight.SchedulesOnNode(set, node):

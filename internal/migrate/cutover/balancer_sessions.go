@@ -38,6 +38,7 @@ func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) e
 	}
 
 	if b.Agents == nil || !b.agentsCanPeer() {
+		// A nil Agents makes the later steps skip their session checks.
 		b.Agents = nil
 		b.logf("warning: BGP sessions are not checked; the migration only waits for pods")
 		return nil
@@ -58,7 +59,7 @@ func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) e
 		switch {
 		case err != nil && (b.Direction == Switch || ctx.Err() != nil):
 			return fmt.Errorf("ask the agent of %s: %w", node, err)
-		case err != nil: // a broken agent may be the reason for the revert
+		case err != nil: // the revert may be due to a broken agent, so count all peers as down and go on
 			b.logf("warning: the BGP sessions of %s are not checked: %v", node, err)
 			for _, p := range announce.NodeBGPPeers(b.cluster.LoadBalancers, node) {
 				peers = append(peers, p.Name)
@@ -92,7 +93,7 @@ func (b *lbMigration) disconnectedPeers(ctx context.Context, node string, peers 
 		return nil, nil
 	}
 
-	// Take two samples, minSessionAge apart.
+	// Take two samples: the first at once, the second after minSessionAge. A session is a connection in both.
 	var samples [2]map[uint16][]report.Connection
 	for i := range samples {
 		if err := wake.Sleep(ctx, time.Duration(i)*minSessionAge); err != nil {
@@ -199,6 +200,7 @@ func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peer
 	planned := preflight.RouteCounts(b.cluster.LoadBalancers, node)
 	for i, s := range sessions {
 		switch {
+		// A different start time means that the session was reset between the two queries.
 		case !s.Since.Equal(first[i].Since):
 			return fmt.Errorf("%w: BGPPeer %s has closed the session", errBGPSession, s.Peer)
 		case lacksRoutes(s, planned[s.Peer]):

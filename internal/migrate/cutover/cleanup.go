@@ -40,6 +40,7 @@ type cleaner struct {
 // namespace and service account, because the cluster already admits such pods there.
 func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 	namespace := preflight.SystemNamespace
+	// Copy some settings from the agents' pods. Without agents, an empty spec supplies the defaults.
 	agentSpec := &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
 	if agents := c.cluster.Agents(); len(agents) > 0 {
 		namespace = agents[0].Namespace
@@ -111,11 +112,13 @@ func (c *cleaner) runCleanupPod(ctx context.Context, node, flag string) error {
 		case err != nil || current.Status.Phase == corev1.PodSucceeded:
 			return err
 		case c.Direction == Revert && kube.DiagnosePod(current).IsImagePullError():
+			// Without a running agent the revert can do without this pod, so give up at once. Otherwise keep retrying.
 			err = fmt.Errorf("%w (%w)", errImagePull, podNotReadyError(current))
 			if !c.cluster.MinatoPods.HasRunningAgent(node) {
-				return permanentError{err} // the revert continues without this pod
+				return permanentError{err}
 			}
 			return err
+		// The pod has not finished yet, so poll again.
 		case current.Status.Phase != corev1.PodFailed:
 			return podNotReadyError(current)
 		}

@@ -153,6 +153,8 @@ func (m *migrator) checkPreconditions(ctx context.Context,
 	if err := m.checkFindings(components); err != nil {
 		return nil, err
 	}
+
+	// Only validate the choice of nodes here. They are chosen again for each unit.
 	if _, err := m.probes.chooseNodes(nil); err != nil {
 		return nil, err
 	}
@@ -163,6 +165,7 @@ func (m *migrator) checkPreconditions(ctx context.Context,
 	}
 
 	for _, component := range components {
+		// Ingress has one unit per class. Every other component is a single unit without a class.
 		classes := []string{""}
 		if component == preflight.Ingress {
 			classes, err = chooseClasses(m)
@@ -249,28 +252,38 @@ func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err err
 
 	err = m.applyPlan(ctx, unit, p, entry)
 	retryCommand := "`" + preflight.MigrateCommand(string(m.Direction), m.Components, m.Classes) + "`"
-	if err == nil && len(m.cleaner.uncleanedNodes) > 0 {
+	if err != nil {
+		return m.recoverFromFailure(ctx, unit, p, entry, err, retryCommand)
+	}
+
+	// A revert of the proxy could not clean some nodes. Keep the uninstall guard until another run has cleaned them.
+	if len(m.cleaner.uncleanedNodes) > 0 {
 		slices.Sort(m.cleaner.uncleanedNodes)
 		rulesErr := fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
 			"connections to old endpoints\nrun %s again with an --image that these nodes can pull, or reboot them",
 			strings.Join(m.cleaner.uncleanedNodes, ", "), retryCommand)
-		return errors.Join(rulesErr, m.journal.removeEntry(ctx, unit, false))
+		const removeGuard = false
+		return errors.Join(rulesErr, m.journal.removeEntry(ctx, unit, removeGuard))
 	}
 
-	if err == nil {
-		m.logf("%s: done; %s serves", unit, p.to.name)
-		for _, text := range p.advice {
-			m.logf("%s: now %s", unit, text)
-		}
-		return m.journal.finishEntry(ctx, unit, p, entry)
+	m.logf("%s: done; %s serves", unit, p.to.name)
+	for _, text := range p.advice {
+		m.logf("%s: now %s", unit, text)
 	}
+	return m.journal.finishEntry(ctx, unit, p, entry)
+}
 
+// recoverFromFailure rolls back a unit whose migration failed with err, if that is possible. It returns the error to
+// show to the user.
+func (m *migrator) recoverFromFailure(ctx context.Context, unit migrationUnit, p plan, entry *journalEntry, err error,
+	retryCommand string) error {
+	// An interrupted run is not rolled back. Its journal entry stays, so that it can be resumed.
 	if ctx.Err() != nil {
 		m.logf("%s: the migration is unfinished; resume it with %s", unit, retryCommand)
 		return context.Cause(ctx)
 	}
 	if p.runNodeByNode != nil {
-		return err // it has done its own rollback
+		return err // runNodeByNode has done its own rollback
 	}
 	if m.Direction == Revert && !m.canRollBackToMinato(unit.component, p, entry, err) {
 		return errors.Join(err, fmt.Errorf("nothing was rolled back, because minato's pods cannot start or are not "+
@@ -283,9 +296,10 @@ func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err err
 			"the opposite command", err, undoErr, retryCommand)
 	}
 
-	reverted := m.Direction == Switch && entry.FromServed
+	// If a switch was undone and the old provider serves again, `helm uninstall` no longer needs to be blocked.
+	removeGuard := m.Direction == Switch && entry.FromServed
 	rolledBackErr := fmt.Errorf("the migration was rolled back: %w", err)
-	return errors.Join(rolledBackErr, m.journal.removeEntry(ctx, unit, reverted))
+	return errors.Join(rolledBackErr, m.journal.removeEntry(ctx, unit, removeGuard))
 }
 
 // applyPlan runs the steps of a plan: it tries a canary, starts the new provider, stops the old one, and verifies the
@@ -301,6 +315,8 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, en
 	if err := p.to.start(ctx); err != nil {
 		return err
 	}
+
+	// With no routes given, all DNS Services point at the DNS pods. Other components do nothing here.
 	if err := p.setDNSRoutes(ctx, nil); err != nil {
 		return err
 	}
@@ -312,6 +328,7 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, en
 		return err
 	}
 
+	// Tell the distribution what runs now, so that its health check and its upgrades agree.
 	labelErr := m.addons.updateHealthLabels(ctx, unit.component)
 	addonErr := m.addons.setDisabled(ctx, unit.component, m.Direction == Switch)
 	return errors.Join(labelErr, addonErr)
@@ -338,6 +355,7 @@ func (m *migrator) isMinatoDown(component preflight.Component, entry *journalEnt
 
 // rollBack restores the state that the journal entry recorded before the migration.
 func (m *migrator) rollBack(ctx context.Context, component preflight.Component, p plan, entry *journalEntry) error {
+	// Restart the old provider only if it served before the migration.
 	if entry.FromServed {
 		if err := p.from.start(ctx); err != nil {
 			return err
@@ -348,7 +366,8 @@ func (m *migrator) rollBack(ctx context.Context, component preflight.Component, 
 		return err
 	}
 
-	hasFallback := entry.FromServed || entry.Agents != nil // never stop the only provider
+	// Stop the new provider if this migration started it, unless nothing else would serve then.
+	hasFallback := entry.FromServed || entry.Agents != nil
 	if !entry.ToServed && hasFallback {
 		if err := p.to.stop(ctx); err != nil {
 			return err

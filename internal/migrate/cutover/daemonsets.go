@@ -31,7 +31,7 @@ const agentBinary = "/minato-agent"
 type daemonSets struct {
 	*migrator
 	sets []*appsv1.DaemonSet // empty if the provider is not installed or does not run as a DaemonSet
-	// exclusionLabel and exclusionValue form the node label that keeps a fenced DaemonSet off a node.
+	// exclusionLabel and exclusionValue form the node label with which fenceDaemonSet keeps a DaemonSet off a node.
 	exclusionLabel, exclusionValue string
 }
 
@@ -47,7 +47,7 @@ func disableRollingUpdate(set *appsv1.DaemonSet) {
 }
 
 // prepareEviction changes a DaemonSet so that its proxy can be stopped node by node. Agents that must stay for other
-// components get a pod template without the proxy; any other DaemonSet is fenced.
+// components get a pod template without the proxy. Any other DaemonSet is kept off nodes with the exclusion label.
 func (p *proxyWorkload) prepareEviction(set *appsv1.DaemonSet) error {
 	if len(p.keptComponents) == 0 || preflight.IsStopped(set) {
 		return p.fenceDaemonSet(set)
@@ -67,6 +67,7 @@ func (s *daemonSets) fenceDaemonSet(set *appsv1.DaemonSet) error {
 
 	disableRollingUpdate(set)
 
+	// Create the missing levels of the affinity, down to one empty term.
 	pod := &set.Spec.Template.Spec
 	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
 	pod.Affinity.NodeAffinity = cmp.Or(pod.Affinity.NodeAffinity, &corev1.NodeAffinity{})
@@ -128,6 +129,7 @@ func resumeDaemonSet(set *appsv1.DaemonSet) error {
 // flag goes into the command instead of the args: no manifest sets the command, so an upgrade preserves it.
 func overrideComponents(container *corev1.Container, components []preflight.Component) {
 	const flag = "--components="
+	// Remove an earlier override. If only the binary is left, the command was added for the override, so drop it.
 	last := len(container.Command) - 1
 	if last > 0 && strings.HasPrefix(container.Command[last], flag) {
 		container.Command = container.Command[:last]
@@ -212,6 +214,7 @@ func (p *proxyWorkload) awaitPod(ctx context.Context, node string) error {
 
 // evictFromNode terminates the pods that write the workload's proxy rules on a node, and waits until they are gone.
 func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
+	// Either the whole workload leaves the node, or an agent restarts there with its remaining components.
 	leavesNode := len(p.keptComponents) == 0
 	if leavesNode && preflight.AnyRunning(p.sets) {
 		if err := p.setExcluded(ctx, node, true); err != nil {
@@ -228,7 +231,7 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 			return err
 		}
 
-		if !leavesNode { // otherwise the DaemonSet controller deletes the pod
+		if !leavesNode { // the DaemonSet controller deletes only the pods of a leaving workload
 			err = p.deletePod(ctx, &outdated[0])
 		}
 		return errors.Join(fmt.Errorf("pod %s still runs", outdated[0].Name), err)

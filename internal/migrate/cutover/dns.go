@@ -44,6 +44,7 @@ func (m *migrator) planDNS() (plan, error) {
 		p.canary = d.canaryCoreDNS
 	}
 
+	// Remember the Services that send their queries to the agents, so that a rollback can restore them.
 	for _, svc := range m.cluster.DNSServices() {
 		if preflight.SelectsAgents(svc) {
 			p.agentRoutes = append(p.agentRoutes, dnsRoute{
@@ -130,6 +131,7 @@ func (d dnsMigration) startMinato(ctx context.Context) error {
 // order matters: a proxy drops in-flight responses while it moves UDP flows, and pods that start at the same time slow
 // the responses down.
 func (d dnsMigration) stopMinato(ctx context.Context) error {
+	// minato is uninstalled, so only the Services of the CoreDNS chart are left to restore.
 	if d.minatoDNS == nil {
 		return d.restoreChartObjects(ctx)
 	}
@@ -166,6 +168,7 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 func (d dnsMigration) canaryCoreDNS(ctx context.Context, entry *journalEntry) error {
 	d.logf("dns: starting one pod of CoreDNS")
 	err := d.patchDeployment(ctx, d.coreDNS[0], func(deployment *appsv1.Deployment) error {
+		// Start a single pod, and leave a replica count for startCoreDNS to restore.
 		if preflight.Replicas(deployment) == 0 {
 			saveReplicas(deployment, defaultReplicas)
 			deployment.Spec.Replicas = ptr.To[int32](1)
@@ -208,6 +211,7 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 		return err
 	}
 
+	// Services that point at the agents do not depend on CoreDNS.
 	services = slices.DeleteFunc(services, preflight.SelectsAgents)
 	for _, s := range services {
 		if err := d.awaitEndpoint(ctx, s.Name, map[string]string{preflight.NameLabel: preflight.DNSName}); err != nil {
@@ -216,8 +220,8 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	}
 
 	d.logf("dns: stopping CoreDNS")
-	// Remove CoreDNS from the Services while it still answers. Its lameduck period is not enough: until the proxies learn
-	// that it has exited, conntrack sends it every query from a source port that has queried it before.
+	// Remove CoreDNS from the Services while it still answers. Its lameduck period is not enough: conntrack keeps sending
+	// queries from known source ports to CoreDNS until the proxies learn that it has exited.
 	for _, s := range services {
 		if err := d.rerouteService(ctx, s.Name, selectOnlyMinato); err != nil {
 			return err
@@ -234,6 +238,7 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 		}
 	}
 
+	// CoreDNS is gone, so the Services can have their normal selectors back.
 	for _, s := range services {
 		if err := d.rerouteService(ctx, s.Name, selectDNSPods); err != nil {
 			return err

@@ -47,8 +47,8 @@ func (d dnsMigration) restoreChartObjects(ctx context.Context) error {
 	return d.releaseReplicaFields(ctx)
 }
 
-// releaseReplicaFields gives up ownership of the CoreDNS replica counts, so that Helm can start CoreDNS again, which is
-// harmless. This package keeps owning the Service selector until a revert, so that Helm 4 refuses to narrow it.
+// releaseReplicaFields gives up this package's ownership of the CoreDNS replica counts. Helm can then start CoreDNS
+// again, which is harmless. The Service selector stays owned until a revert, so that Helm 4 refuses to narrow it.
 func (d dnsMigration) releaseReplicaFields(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil

@@ -74,6 +74,7 @@ func planIngress(m *migrator, class string) (plan, error) {
 	nginx := nginxPods{migration}
 	minato := minatoPods{migration}
 
+	// The canary step gets the new controller's pods ready, and sends them requests before any client does.
 	comparison := httpComparison{ingressMigration: migration, from: nginx.httpServer(), to: minato.httpServer()}
 	prepare := minato.awaitReady
 	if m.Direction == Revert {

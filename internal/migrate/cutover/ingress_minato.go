@@ -218,7 +218,9 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 // terminating. It deletes the slices once proxies and load balancers have had time to notice.
 func (p minatoPods) drainEndpoints(ctx context.Context) error {
 	markTerminating := func(slice *discoveryv1.EndpointSlice) {
+		// The leader only updates slices that it manages, so changing the manager freezes the endpoints.
 		metav1.SetMetaDataLabel(&slice.ObjectMeta, discoveryv1.LabelManagedBy, fieldManager)
+		// Drop the endpoints that do not serve, or all of them if minato has been uninstalled.
 		slice.Endpoints = slices.DeleteFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
 			return !ptr.Deref(e.Conditions.Serving, true) || p.Deployment == nil
 		})

@@ -30,8 +30,8 @@ func (p nginxPods) httpServer() httpServer {
 	}
 }
 
-// startFenced starts ingress-nginx. If it was stopped, the Services are fenced first, so that the new pods receive no
-// connections yet.
+// startFenced starts ingress-nginx. If it was stopped, the Services are first made to select no pods, so that the new
+// pods receive no connections yet.
 func (p nginxPods) startFenced(ctx context.Context) error {
 	if p.Nginx.Stopped {
 		if err := p.fenceServices(ctx); err != nil {
@@ -109,6 +109,7 @@ func (p nginxPods) drainEndpoints(ctx context.Context) error {
 	isNonEmpty := func(slice discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }
 	noneStays := func(discoveryv1.Endpoint) bool { return false }
 
+	// Copy the endpoints into EndpointSlices of this package. Copies from an interrupted run count as endpoints too.
 	var hasEndpoints bool
 	preserve := func(svc *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
 		selected := slicesManagedBy(endpointSlices, model.SelectorController)
@@ -125,6 +126,7 @@ func (p nginxPods) drainEndpoints(ctx context.Context) error {
 	if !hasEndpoints {
 		return nil
 	}
+	// Deselect the pods, let the load balancers notice, and only then delete the copies.
 	return runSteps(ctx, p.fenceServices, p.awaitDeselected, p.awaitPropagation, p.deleteLeavingSlices,
 		sleepForPropagation)
 }
@@ -138,6 +140,7 @@ func (p nginxPods) startPods(ctx context.Context) error {
 		return p.patchDeployment(ctx, d, releaseManagedFields)
 	}
 
+	// Otherwise ingress-nginx is a DaemonSet.
 	api := p.Client.AppsV1().DaemonSets(p.nginxNamespace())
 	name := p.Nginx.GetName()
 	if _, err := patchObject(ctx, p.env, api, name, resumeDaemonSet); err != nil {

@@ -52,6 +52,7 @@ func (c httpComparison) probeURLs() (urls []string) {
 		failClosed = check.FailClosed
 	}
 
+	// The keys are URLs without a scheme, such as "shop.test/api".
 	hostsByPath := map[string]string{}
 	closedHosts := map[string]bool{}
 	for _, ingress := range c.cluster.Ingresses {
@@ -60,6 +61,7 @@ func (c httpComparison) probeURLs() (urls []string) {
 		}
 
 		for _, rule := range ingress.Spec.Rules {
+			// Turn a missing or wildcard host into a concrete name that matches the rule.
 			host := strings.Replace(cmp.Or(rule.Host, unknownHost), "*", "minato-migrate", 1)
 			hostsByPath[host+"/"+strings.TrimPrefix(firstLiteralPath(rule), "/")] = host
 			if slices.Contains(failClosed, ingress.Namespace+"/"+ingress.Name) {
@@ -135,6 +137,7 @@ func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry)
 	}
 
 	statuses, err := c.sendRequests(ctx, c.from, c.probeURLs())
+	// Status 0 means no response, so a maximum of 0 means that every request went unanswered.
 	if err == nil && slices.Max(slices.Collect(maps.Values(statuses))) == 0 {
 		err = errors.New("no request is answered; with the PROXY protocol, add --skip-verify")
 	}

@@ -55,7 +55,7 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 			ToServed:      p.to.wasServing,
 			Agents:        p.agentRoutes,
 			AddonDisabled: addons(j).isDisabled(unit.component),
-			Down:          entry.Down, // the interrupted migration may have left a node without sessions
+			Down:          entry.Down, // keep this from an interrupted opposite migration, which may have left sessions down
 		}
 	}
 
@@ -106,8 +106,8 @@ func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journ
 	})
 }
 
-// removeEntry removes a unit's entry from the journal. If reverted is true, minato no longer serves the unit, so the
-// uninstall guard and the proxy's recorded image are removed too.
+// removeEntry removes a unit's entry from the journal. Set removeGuard if minato no longer serves the unit. The
+// uninstall guard and the proxy's recorded image are then removed too.
 func (j journal) removeEntry(ctx context.Context, unit migrationUnit, removeGuard bool) error {
 	if removeGuard {
 		if err := j.removeUninstallGuard(ctx, unit); err != nil {

@@ -87,12 +87,15 @@ func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 				return nil
 			}
 		case err != nil: // handled below
+		// Somebody holds the Lease. Remember its state, to see whether it gets renewed.
 		case firstSeen == nil:
 			firstSeen = lease
 			start = time.Now()
 			l.logf("%s holds the lock; waiting up to %s to see whether it still runs", leaseHolder(lease), leaseDuration)
+		// The Lease has changed, so its holder is alive.
 		case leaseHolder(lease) != leaseHolder(firstSeen) || !lease.Spec.RenewTime.Equal(firstSeen.Spec.RenewTime):
 			return fmt.Errorf("another migration is in progress, run by %s; wait until it has finished", leaseHolder(lease))
+		// The Lease was not renewed in time, so take it over.
 		case time.Since(start) >= leaseDuration:
 			lease.Spec = spec
 			if _, err = api.Update(ctx, lease, metav1.UpdateOptions{}); err == nil {
@@ -100,6 +103,7 @@ func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 			}
 		}
 
+		// AlreadyExists and Conflict mean that another run wrote first, so look again.
 		if err != nil && !apierrors.IsAlreadyExists(err) && !apierrors.IsConflict(err) {
 			return fmt.Errorf("take the Lease %s/%s: %w", preflight.SystemNamespace, preflight.JournalName, err)
 		}

@@ -45,6 +45,7 @@ func NewPortForwardProber(cfg *rest.Config, client kubernetes.Interface) HTTPPro
 		}
 		response, err := transport.RoundTrip(request)
 		if err != nil {
+			// A pod that does not respond is reported as status 0. It is an error only if the caller has canceled.
 			return 0, ctx.Err()
 		}
 		return response.StatusCode, response.Body.Close()
@@ -72,6 +73,7 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 		return nil, nil, err
 	}
 
+	// Open the error stream and then the data stream. After the loop, stream is the data stream.
 	var stream io.ReadWriter
 	for _, kind := range []string{corev1.StreamTypeError, corev1.StreamTypeData} { // the kubelet waits for both
 		header := http.Header{}
@@ -88,6 +90,7 @@ func forwardPort(ctx context.Context, cfg *rest.Config, client kubernetes.Interf
 		}
 	}
 
+	// The stream is not a net.Conn, so connect it to one end of a pipe, and return the other end.
 	local, remote := net.Pipe()
 	go io.Copy(stream, remote)
 	go func() {

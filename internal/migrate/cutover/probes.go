@@ -135,6 +135,7 @@ func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 		result, err = prober.Probe(ctx)
 	}
 
+	// Reject results that could not show what the migration breaks.
 	passed := result.WithVerdict(verify.Passed)
 	failed := result.WithVerdict(verify.Failed)
 	switch {

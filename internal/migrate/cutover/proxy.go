@@ -39,6 +39,7 @@ func (m *migrator) planProxy() (plan, error) {
 		name:        preflight.AgentName,
 		cleanupFlag: "--cleanup",
 	}
+	// Use the agents that have the proxy component, and note which other components they must keep running.
 	for _, set := range cluster.Agents() {
 		if slices.Contains(cluster.AgentComponents(set), preflight.Proxy) {
 			agents.sets = append(agents.sets, set)
@@ -68,6 +69,7 @@ func (m *migrator) planProxy() (plan, error) {
 		leaving = agents
 	}
 
+	// The canary step starts the new proxy everywhere, but stops the old one only on the first probe node.
 	p.canary = func(ctx context.Context, entry *journalEntry) error {
 		deleteErr := m.cleaner.deleteStalePods(ctx)
 		startErr := leaving.counterpart.start(ctx)
@@ -92,11 +94,13 @@ func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]prefligh
 		return order, nil
 	}
 
+	// The order matters only if the revert replaces minato's DNS pods while the agents are the proxy.
 	replacesDNSPods := !cluster.IsWorkloadDown(preflight.DNSName) && slices.Contains(order, preflight.DNS)
 	if !replacesDNSPods || !slices.ContainsFunc(cluster.Agents(), cluster.AgentsServeProxy) {
 		return order, nil
 	}
 
+	// In a revert the proxy comes last, so any other last component means that the proxy is not being reverted.
 	last := len(order) - 1
 	if order[last] != preflight.Proxy {
 		if m.Force {
@@ -146,6 +150,7 @@ func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
 		return errors.New("minato is not installed, so its image for the cleanup is unknown; name it with --image")
 	}
 
+	// A revert removes the proxy with a --components flag in the command. The same flag in the args would win.
 	if len(agents.keptComponents) > 0 {
 		container := corev1.Container{Args: agents.sets[0].Spec.Template.Spec.Containers[0].Args}
 		if _, found := preflight.ContainerFlag(&container, "components"); found {
@@ -158,6 +163,7 @@ func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
 		return nil
 	}
 
+	// Without a DaemonSet or a built-in kube-proxy, each node needs a static kube-proxy pod.
 	missing := slices.DeleteFunc(readyNodes(cluster.Nodes), func(node string) bool {
 		return slices.ContainsFunc(cluster.StaticKubeProxies(), func(p *corev1.Pod) bool {
 			return p.Spec.NodeName == node && isPodReady(*p)
@@ -219,6 +225,7 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 		return err
 	}
 
+	// Make the stop permanent, so that the node labels can go. Binding the pods to a missing node stops a DaemonSet.
 	err := p.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
 		if len(p.keptComponents) == 0 {
 			d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
@@ -289,7 +296,7 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 
 // stopOnNode waits until the other proxy serves a node, and then removes this proxy and its rules from the node.
 func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
-	// If the node cannot pull the image and has no running agent, continue without the check and the cleanup pod.
+	// errImagePull means that the node cannot run temporary pods. That is tolerated if no agent runs there either.
 	err := p.counterpart.awaitServing(ctx, node)
 	canSkipPods := errors.Is(err, errImagePull) && !p.cluster.MinatoPods.HasRunningAgent(node)
 	if err != nil && !canSkipPods {
@@ -304,12 +311,15 @@ func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
 	}
 
 	isAgent := p.name == preflight.AgentName
+	// The agent has just closed the health check ports, so make kube-proxy open them.
 	if isAgent {
 		if err := p.resyncKubeProxy(ctx); err != nil {
 			return err
 		}
 	}
 
+	// Remove the rules, unless err still holds the image pull error from above. Only the agents' rules may be left behind;
+	// they are reported at the end of the revert.
 	if err == nil {
 		err = p.cleaner.runCleanupPod(ctx, node, p.cleanupFlag)
 	}

@@ -152,6 +152,7 @@ func (d dnsMigration) rerouteService(ctx context.Context, name string, change fu
 
 	after := before.DeepCopy()
 	change(after)
+	// Copy the endpoints that will be deselected, change the Service, and wait for a ready new endpoint.
 	if !reflect.DeepEqual(before.Spec, after.Spec) {
 		d.logf("dns: pointing Service %s at %s", name, labels.Set(after.Spec.Selector))
 		preserve := func() error { return d.preserveLeavingEndpoints(ctx, after) }
@@ -166,6 +167,7 @@ func (d dnsMigration) rerouteService(ctx context.Context, name string, change fu
 		}
 	}
 
+	// Delete the copies even if the Service is unchanged, because an interrupted run may have left some.
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
 		return d.deleteLeavingSlices(ctx, name)
 	})
@@ -196,8 +198,8 @@ func (d dnsMigration) deleteLeavingSlices(ctx context.Context, service string) e
 	return nil
 }
 
-// preserveLeavingEndpoints keeps the endpoints that next, the new version of a Service, no longer selects as
-// terminating endpoints.
+// preserveLeavingEndpoints takes the new version of a Service, and finds the endpoints that it no longer selects. It
+// keeps them as terminating endpoints.
 func (d dnsMigration) preserveLeavingEndpoints(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.endpointMatcher(ctx, next.Spec.Selector)
 	endpointSlices, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, next.Name)

@@ -73,6 +73,7 @@ func (rp *replacement) compareWithController(name string) ControllerCheck {
 	}
 
 	for _, f := range rp.Flags {
+		// "$(" marks a variable that could not be expanded. It matters only in flags that the values copy.
 		if strings.Contains(f.Value, "$(") && slices.Contains(rp.config.Flags, "--"+f.Name+"="+f.Value) {
 			c.addDifferencef("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
@@ -88,6 +89,7 @@ func (rp *replacement) compareWithController(name string) ControllerCheck {
 func (rp *replacement) checkServices(c *ControllerCheck) {
 	for n, old := range rp.Services {
 		c.Services = append(c.Services, ServiceCheck{Service: old.Name.String(), Type: old.Type, Addresses: old.Addresses})
+		// The values copy only the first Service.
 		if n > 0 {
 			c.addHintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
 				old.Name)
@@ -142,6 +144,7 @@ func (rp *replacement) checkNodes(c *ControllerCheck) {
 	}
 
 	ports := rp.HostPorts
+	// With hostNetwork, the ports on which ingress-nginx listens are its host ports.
 	if rp.HostNetwork {
 		ports = []installation.Port{{Number: rp.HTTPPort, Target: rp.HTTPPort}, {Number: rp.HTTPSPort, Target: rp.HTTPSPort}}
 	}

@@ -48,12 +48,17 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (impact Cu
 		return impact, err
 	}
 
-	rp := replacement{Controller: cluster.Controllers[index], snapshot: preview.Snapshot, plan: route.New(preview.Snapshot)}
+	rp := replacement{
+		Controller: cluster.Controllers[index],
+		snapshot:   preview.Snapshot,
+		plan:       route.New(preview.Snapshot),
+	}
 	for _, i := range cluster.Ingresses {
 		servedToday := rp.Ingresses[i.Name] != nil
 		switch {
 		case rp.takesOver(i) && rp.failsClosed(i):
 			impact.FailClosed = append(impact.FailClosed, i.Name.String())
+		// With --disable-catch-all, ingress-nginx itself ignores an Ingress that has a default backend.
 		case servedToday && !rp.serves(i) && (i.DefaultBackend == nil || !rp.Flags.HasBool("disable-catch-all", true)):
 			impact.Lost = append(impact.Lost, i.Name.String())
 		case !servedToday && rp.takesOver(i) && rp.serves(i):

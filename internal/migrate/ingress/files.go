@@ -27,6 +27,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 			return Migration{}, err
 		}
 
+		// The first alternative that is not empty supplies the values. Later ones are only noted if theirs differ.
 		if i == 0 || merged.isEmpty() {
 			merged = m
 		} else if !m.isEmpty() && !reflect.DeepEqual(m.Values, merged.Values) {

@@ -82,6 +82,7 @@ type migrator struct {
 	manifests  *manifest.Set // nil for a live cluster
 }
 
+// check plans a replacement for each installation of ingress-nginx, and checks every Ingress against these plans.
 func (m migrator) check(ctx context.Context) (Migration, error) {
 	migration := Migration{Ingresses: []IngressCheck{}, Controllers: []ControllerCheck{}, Notes: []string{}}
 	var replacements []*replacement
@@ -101,6 +102,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 	otherClasses := map[string]bool{}
 	for _, i := range m.Ingresses {
 		c := m.checkIngress(i, replacements)
+		// An empty result means that the Ingress stays with another controller.
 		if c.Result != "" {
 			migration.Ingresses = append(migration.Ingresses, c)
 		} else {
@@ -123,6 +125,7 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 	c := IngressCheck{Ingress: i.Name.String(), Class: i.Class}
 	for _, rp := range replacements {
 		switch {
+		// This ingress-nginx does not serve the Ingress, so its replacement should not either.
 		case rp.Ingresses[i.Name] == nil:
 			if rp.serves(i) && !rp.failsClosed(i) {
 				c.addProblem(Differs,
@@ -142,6 +145,7 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 		}
 	}
 
+	// If no replacement has given a result, find out why the Ingress is not served.
 	class := cmp.Or(i.SpecClassName, i.Class)
 	controller := m.ClassController(class)
 	switch {
@@ -149,7 +153,9 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 	case class == "":
 		c.addProblem(Differs, "minato does not serve an Ingress without a class; set spec.ingressClassName "+
 			"(a default IngressClass applies only to Ingresses that are created later)")
-	case slices.ContainsFunc(replacements, func(rp *replacement) bool { return rp.skipsNamespace(class, i.Name.Namespace) }):
+	case slices.ContainsFunc(replacements, func(rp *replacement) bool {
+		return rp.skipsNamespace(class, i.Name.Namespace)
+	}):
 		c.addProblem(Works, "like ingress-nginx, minato does not serve it, because of the flag --watch-namespace")
 	case controller == "" || strings.Contains(controller, "ingress-nginx"):
 		c.addProblem(Differs, fmt.Sprintf("no ingress-nginx was found that serves class %q, so the values leave it out; "+
@@ -160,6 +166,7 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 
 // addFindings adds the problems that the pods of a replacement would report for an Ingress.
 func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, rp *replacement) {
+	// An empty problem only sets the result.
 	c.addProblem(Works, "")
 	if rp.failsClosed(i) {
 		c.addProblem(Closed, "")
@@ -175,6 +182,7 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, rp *replacement
 
 	for _, f := range rp.plan.Findings(i.Name) {
 		switch {
+		// The Service may come from a part of the manifests that was not rendered, so list it as unread.
 		case c.Result != Closed && m.isAboutUnrenderedService(f):
 			m.MarkUnread(f.Cause.Kind, f.Cause.ObjectName, installation.ReasonNotInFiles)
 		case f.Shared:

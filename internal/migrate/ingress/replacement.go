@@ -34,6 +34,7 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		},
 	}
 
+	// loadPreview sets rp.snapshot to what minato's pods would see with the settings in rp.config so far.
 	loadPreview := func() error {
 		policy, err := rp.config.parsePolicy()
 		if err != nil {
@@ -48,9 +49,11 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 	// Find the name of the controller's ConfigMap.
 	name, userNamed := m.userPolicy.ClassConfigMap(rp.mainClass())
 	switch {
+	// The user has named it with --take-over-configmap.
 	case userNamed:
 	case strings.Contains(c.Flags.Value("configmap"), "$"): // assuming "none" could drop access protection
-		rp.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; name it with --take-over-configmap"
+		rp.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; " +
+			"name it with --take-over-configmap"
 	case c.Workload != "":
 		name, _ = model.ParseObjectName(c.Flags.Value("configmap")) // ingress-nginx also ignores an invalid name
 	default: // search for it, as minato's pods would
@@ -60,9 +63,11 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		name = cmp.Or(rp.snapshot.TakenOverConfig(rp.mainClass()), &model.ProxyConfig{}).ConfigMap
 	}
 
+	// No workload of the controller was found, so its Service has to be assumed as well.
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
+	// "none" tells minato not to search for a ConfigMap. It is replaced below if there is one to use.
 	if userNamed || (c.Workload != "" && rp.configMapUnreadReason == "") {
 		rp.config.ConfigMap = "none"
 	}
@@ -80,9 +85,11 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		}
 	}
 
+	// Keep ingress-nginx's default limit for request bodies, unless the ConfigMap sets one.
 	if _, has := data[bodySizeKey]; !has {
 		rp.config.Defaults = []string{bodySizeKey + "=1m"}
 	}
+	// A controller without a class cannot be taken over, so plan with empty settings.
 	if len(c.Classes) == 0 {
 		rp.config = ClassConfig{}
 	}
@@ -96,6 +103,7 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		rp.unreadParts = append(rp.unreadParts, "the flags and Services of its controller, because the pods were not read")
 	}
 
+	// Note the other ConfigMaps that the settings refer to, if they cannot be read.
 	proxyConfig := cmp.Or(rp.snapshot.TakenOverConfig(rp.mainClass()), &model.ProxyConfig{})
 	for _, name := range proxyConfig.ReferencedConfigMaps {
 		configMap, err := m.ConfigMap(ctx, name)
@@ -103,7 +111,8 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 			return nil, err
 		}
 		if configMap.UnreadReason != "" {
-			rp.unreadParts = append(rp.unreadParts, fmt.Sprintf("the content of ConfigMap %s (%s)", name, configMap.UnreadReason))
+			rp.unreadParts = append(rp.unreadParts,
+				fmt.Sprintf("the content of ConfigMap %s (%s)", name, configMap.UnreadReason))
 		}
 	}
 	return rp, nil

@@ -37,6 +37,7 @@ func (m Migration) WriteText(w io.Writer) error {
 				writeLines(&b, "         - ", c.Problems)
 			}
 		}
+		// The counts are printed in the opposite order, the best result first.
 		counts = slices.Insert(counts, 0, fmt.Sprintf("%s: %d", result, n))
 	}
 

@@ -16,6 +16,7 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 	var classes []string
 	flags, notes = []string{}, []string{}
 	shareHosts := false
+	// The first class gets the default Ingress Service, and with it the node's ports.
 	replacements, sharedClass := moveSharedClassFirst(replacements)
 	if sharedClass == "" && len(replacements) > 0 {
 		// minato's own class goes first, so that all other classes get their own addresses.
@@ -79,7 +80,7 @@ func (rp *replacement) sourceRanges() []string {
 }
 
 // upSteps returns the script lines for one class. They name its Service, warn about newly opened ports, and apply the
-// source ranges of ingress-nginx's Service.
+// source ranges of ingress-nginx's Service. shared is true for the class that uses the default Ingress Service.
 func (rp *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {

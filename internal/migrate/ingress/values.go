@@ -80,6 +80,7 @@ var invalidKeyChars = regexp.MustCompile(`[^a-z0-9]+`)
 // addClass adds the values for a replacement, and returns their key in ingress.classes.
 func (v *Values) addClass(rp *replacement) (key string) {
 	const maxKeyLength = 44 // leaves room for a numeric suffix
+	// Derive the key from the class name, and number it if that key is taken.
 	name := invalidKeyChars.ReplaceAllString(strings.ToLower(rp.mainClass()), "-")
 	name = cmp.Or(strings.Trim(name[:min(len(name), maxKeyLength)], "-"), "nginx")
 	key = name
@@ -97,6 +98,7 @@ func (v *Values) addClass(rp *replacement) (key string) {
 
 	for _, stream := range rp.proxyConfig().Streams {
 		switch {
+		// Do not open a port that is closed today.
 		case !rp.isExposedToday(stream):
 		case stream.Protocol == model.UDP:
 			c.UDPPorts = append(c.UDPPorts, stream.Port)
@@ -115,6 +117,7 @@ func (v *Values) addClass(rp *replacement) (key string) {
 			SourceRanges:  old.SourceRanges,
 		}
 	} else if rp.Workload != "" {
+		// ingress-nginx runs without a Service, so do not expose minato through one either.
 		c.Service.Type = "ClusterIP"
 	}
 

@@ -76,6 +76,7 @@ func SetDisabled(text, addon string, disabled bool) (string, error) {
 		edited = "\ufeff" + edited
 	}
 
+	// The edit works on the text, so verify that it has changed this one field and nothing else.
 	after, err := Parse(edited)
 	if err != nil || after.IsDisabled(addon) != disabled || !equalExceptDisabled(text, edited, addon) {
 		return text, fmt.Errorf("the layout of kubeadm's %s allows no safe edit; set %s.disabled to %t with "+
@@ -90,16 +91,20 @@ func setDisabledField(text string, root *yaml.Node, section, value string) strin
 	entry := `disabled: ` + value
 	key, settings := findMappingEntry(root, section)
 	switch {
-	case key == nil && root.Style == yaml.FlowStyle: // as in JSON
+	case key == nil && root.Style == yaml.FlowStyle: // no such section, in a JSON-like document
 		return insertEntry(text, root, fmt.Sprintf(`%q: {"disabled": %s}`, section, value))
+	// The section is missing.
 	case key == nil:
 		return insertEntry(text, root, section+": {"+entry+"}")
+	// The section is a bare key, such as "dns:".
 	case settings.Tag == "!!null" && settings.Value == "":
 		return replaceAtNode(text, key, section+":", section+": {"+entry+"}")
+	// The section has a scalar value, such as "null".
 	case settings.Kind != yaml.MappingNode:
 		return replaceAtNode(text, settings, settings.Value, "{"+entry+"}")
 	}
 
+	// The section is a mapping. Change its field, or add the field with the same quoting as the section's key.
 	if _, old := findMappingEntry(settings, "disabled"); old != nil {
 		return replaceAtNode(text, old, old.Value, value)
 	}
@@ -129,6 +134,7 @@ func insertEntry(text string, mapping *yaml.Node, entry string) string {
 		entry += "\r"
 	}
 
+	// Put the entry in the place of the first key, and move that key to a new line with the same indentation.
 	first := mapping.Content[0]
 	return replaceAtNode(text, first, "", entry+"\n"+strings.Repeat(" ", first.Column-1))
 }

@@ -27,6 +27,7 @@ func dryRunAgentPod(ctx context.Context, client kubernetes.Interface) error {
 		if err != nil {
 			return err
 		}
+		// A substitute namespace with a level of its own says nothing about the default level.
 		if name != InstallNamespace && namespace.Labels[podSecurityEnforceLabel] != "" {
 			continue
 		}

@@ -63,6 +63,7 @@ func checkCilium(c *checker) {
 		if c.ciliumAllocates(d) {
 			checkCiliumPools(c, d)
 		}
+		// checkOtherProxies reports a Cilium that replaces kube-proxy.
 		if c.ciliumReplacesProxy(d) {
 			continue
 		}
@@ -119,12 +120,14 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 // also returns true if that Service needs no address from Cilium.
 func (c *Cluster) ciliumServesIngressService() bool {
 	svc := c.defaultIngressService()
+	// Before the installation, check the Service that the chart would create.
 	if svc == nil && !c.isInstalled() {
 		svc = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
 	} else if svc == nil || !needsCiliumAddress(svc) {
 		return true
 	}
 
+	// Cilium lets pools select a Service by its namespace and name, through these two extra labels.
 	serviceLabels := labels.Merge(svc.Labels,
 		labels.Set{"io.kubernetes.service.namespace": svc.Namespace, "io.kubernetes.service.name": svc.Name})
 	return slices.ContainsFunc(c.CustomObjects[ciliumPools], func(o unstructured.Unstructured) bool {

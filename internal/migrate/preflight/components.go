@@ -100,6 +100,7 @@ func assessProxy(c *Cluster, status *report.ClusterComponent) {
 		status.AddProvider("kube-proxy")
 	}
 
+	// The proxies found so far are part of the CNI plugin or the distribution, so they run on every node.
 	coversAllNodes := len(status.ServedBy) > 0
 
 	kubeProxyReady := map[string]bool{} // by node name
@@ -165,6 +166,7 @@ func assessDNS(c *Cluster, status *report.ClusterComponent) {
 				kubeletConfigMapName)
 	}
 
+	// A Service works if it has an endpoint that is ready, or terminating but still serving.
 	for _, s := range services {
 		served := c.DNSSlices == nil // without EndpointSlices, assume that DNS works
 		for _, slice := range c.DNSSlices {
@@ -195,7 +197,8 @@ func danglingClusterDNS(c *Cluster) string {
 		return ""
 	}
 
-	// kubeadm gives DNS the tenth address of the range and the API server the first, so only the last byte differs.
+	// Approximate the Service range by all addresses that differ from addr only in the last byte. kubeadm gives the API
+	// server the first address of the range and DNS the tenth, so both are in there.
 	serviceRange := netip.PrefixFrom(addr, addr.BitLen()-8)
 	inRange := false
 	for _, s := range c.Services {
@@ -256,6 +259,7 @@ func assessLoadBalancer(c *Cluster, status *report.ClusterComponent) {
 
 	yields := c.yieldsToMetalLB()
 	agentsReady := c.AgentsServeLoadBalancers() && slices.ContainsFunc(c.Agents(), isReady)
+	// While MetalLB runs, the agents serve only the nodes that a migration has handed over.
 	if agentsReady && (!yields || len(filterItems(c.Nodes, IsNodeTakenOver)) > 0) {
 		status.AddProvider(AgentName)
 	}

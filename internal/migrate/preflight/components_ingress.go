@@ -48,6 +48,7 @@ func assessIngressPods(c *Cluster, status *report.ClusterComponent, d *appsv1.De
 	pod := &d.Spec.Template
 	podClass := pod.Labels[classLabel]
 	takenOver := c.ConfigMaps.ingressPolicy(d.Namespace, &pod.Spec).TakenOverClasses()
+	// The pods are in use if their own class, or a class that they take over, has Ingresses or Gateways.
 	inUse := slices.ContainsFunc(append(takenOver, podClass), func(class string) bool {
 		return slices.Contains(used, class)
 	})
@@ -88,6 +89,7 @@ func usedClasses(c *Cluster) []string {
 		}
 	}
 
+	// Gateways are found through the Services that minato creates for them.
 	for _, s := range c.Services {
 		if s.Labels["app.kubernetes.io/managed-by"] == model.GatewayManager {
 			used[s.Labels["gateway.networking.k8s.io/gateway-class-name"]] = true
@@ -100,6 +102,7 @@ func usedClasses(c *Cluster) []string {
 // a ready proxy maps to nil. Classes of other controllers are absent.
 func readyProxiesByClass(c *Cluster) map[string][]string {
 	proxiesByClass := map[string][]string{}
+	// add creates the class's map entry even if the proxy is not ready.
 	add := func(class, program string, ready bool) {
 		programs := proxiesByClass[class]
 		if ready {
@@ -127,13 +130,14 @@ func readyProxiesByClass(c *Cluster) map[string][]string {
 		}
 	}
 
+	// The agents also serve the classes that they take over.
 	for _, d := range agents {
 		for _, class := range c.ConfigMaps.ingressPolicy(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses() {
 			add(class, AgentName, agentsReady)
 		}
 	}
 
-	pending := map[string]bool{} // classes whose pods receive no traffic yet
+	pending := map[string]bool{} // classes that still wait for their switch, so minato's pods get no traffic yet
 	for _, t := range c.TakeOvers() {
 		pending[t.Class] = t.isPending() && !t.SwitchStarted()
 	}

@@ -20,7 +20,7 @@ import (
 // dnsConfig returns the Corefile and the additional files that minato's DNS server would read.
 func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 	main := m.Data(SystemNamespace, source.DNSConfigName)
-	if main == nil { // the user will copy RKE2's ConfigMap
+	if main == nil { // on RKE2, check the ConfigMap that the user will copy to this name
 		main = m.Data(SystemNamespace, source.RKE2DNSConfigName)
 	}
 
@@ -66,6 +66,7 @@ func checkCorefile(c *checker) {
 			finding.Level = level
 			finding.Advice = cmp.Or(warning.Advice, advice)
 		}
+		// If watching pods makes the warning go away, the generated install step resolves it by setting dns.watchPods.
 		if !c.isInstalled() && !slices.Contains(parsedWithPods.Warnings, warning) {
 			finding.remedy = remedySteps
 		}
@@ -138,6 +139,7 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 	}
 	file = path.Clean(file)
 
+	// The kubelet writes entries into the hosts file for these pods.
 	if file == corefile.DefaultHostsFile && (pod.HostNetwork || len(pod.HostAliases) > 0) {
 		return true
 	}
@@ -149,6 +151,7 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 			return false
 		}
 
+		// The file is under this mount. Unless the mount is a directory from a DNS ConfigMap, minato cannot read it.
 		v := findItem(pod.Volumes, func(v *corev1.Volume) bool { return v.Name == m.Name })
 		if v == nil || v.ConfigMap == nil || relPath == "" {
 			return true
@@ -157,6 +160,7 @@ func mayHaveFile(pod *corev1.PodSpec, file string) bool {
 			return true
 		}
 
+		// minato knows the files of a DNS ConfigMap by their keys, but not by the paths given in the volume's items.
 		return slices.ContainsFunc(v.ConfigMap.Items, func(renamed corev1.KeyToPath) bool {
 			return path.Clean(renamed.Path) == path.Join(m.SubPath, relPath)
 		})

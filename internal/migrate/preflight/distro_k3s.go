@@ -104,6 +104,7 @@ func k3sNetwork(c *Cluster) networkSettings {
 		domain:     k3sSetting(c, "cluster-domain"),
 		clusterDNS: c.defaultClusterDNS(),
 	}
+	// Assume k3s's default pod CIDR for IPv4, but only if a server's flags were read.
 	if n.podCIDRs == "" && len(k3sServerArgs(c)) > 0 && !n.clusterDNS.Is6() {
 		n.podCIDRs = "10.42.0.0/16"
 	}
@@ -192,6 +193,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 		return []string{"sudo mkdir -p " + dropInDir, "echo '" + line + "' | sudo tee " + dropInDir + "/" + file, restart}
 	}
 
+	// The nodes that are not servers are k3s agents, which must restart after a change to kube-proxy.
 	var agentSteps []Step
 	if len(k3sServerArgs(c)) < len(c.Nodes) {
 		agentSteps = []Step{{
@@ -239,6 +241,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 	if plan.servesLoadBalancers && !c.MayUseCloudLB() && (runsServiceLB(c) || len(servicesWithCloudFinalizer(c)) > 0) {
 		plan.optional = append(plan.optional, serviceLBCleanupSteps(c)...)
 	}
+	// A revert of DNS needs CoreDNS. If the proxy is reverted too, its step below mentions that.
 	if plan.willServe(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !plan.willServe(Proxy) {
 		plan.beforeRevert = []Step{newStep(
 			"Enable CoreDNS: remove coredns from `disable` in the configuration of each server, " +

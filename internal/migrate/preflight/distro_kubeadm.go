@@ -63,6 +63,7 @@ func checkKubeadm(c *checker) {
 
 	config, err := kubeadm.Parse(text)
 	for _, component := range []Component{Proxy, DNS} {
+		// Try the edit that a switch would make, and discard the result.
 		if err == nil {
 			_, err = kubeadm.SetDisabled(text, string(component), true)
 		}
@@ -70,6 +71,7 @@ func checkKubeadm(c *checker) {
 		switch {
 		case err != nil:
 			c.addFinding(Blocks, component, "kubeadm", err.Error(), "")
+		// A switch can disable the add-on, so there is nothing to report.
 		case config.CanDisable():
 		case component == Proxy:
 			c.addFinding(Differs, Proxy, "kubeadm",

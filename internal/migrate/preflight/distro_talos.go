@@ -86,6 +86,7 @@ func mayUseTalosDocuments(c *Cluster) bool {
 func talosPatchCommand(nodes []*corev1.Node, patches ...string) string {
 	var addrs, commands []string
 	for _, n := range nodes {
+		// Address each node by its first internal IP, or by its name if it has none.
 		candidates := append(model.Strings(internalIPs(n)), n.Name)
 		addrs = append(addrs, candidates[0])
 	}
@@ -116,6 +117,7 @@ func talosToggleCommand(c *Cluster, component Component, enabled bool) string {
 		kind, field = "KubeProxyConfig", "proxy"
 	}
 
+	// Talos 1.14 has a separate document for this setting. Older configurations have a field under "cluster".
 	documentPatch := fmt.Sprintf("{apiVersion: v1alpha1, kind: %s, enabled: %t}", kind, enabled)
 	legacyPatch := fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !enabled)
 
@@ -190,6 +192,7 @@ func addTalosSteps(c *Cluster, plan *migrationPlan) {
 	}
 
 	var disableCommands, enableCommands, waitCommands []string
+	// add collects the commands for one component. Only a component whose workload exists needs to be disabled.
 	add := func(component Component, exists bool, workload string) {
 		const enable, disable = true, false
 		if exists {

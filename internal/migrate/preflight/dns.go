@@ -136,6 +136,7 @@ func (w *Workloads) dnsServiceMismatch(s *corev1.Service) string {
 	for _, p := range s.Spec.Ports {
 		name := dnsPortName(p.Protocol)
 		target := p.TargetPort.String()
+		// An unset targetPort prints as "0", and means the same as the port.
 		if p.Port == 53 && !slices.Contains([]string{"0", "53", name}, target) {
 			return "its targetPort is " + target
 		}
@@ -191,6 +192,7 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 		blockManagedDNS(c, d)
 	}
 
+	// minato reads only the ConfigMap coredns. If that exists, minato at least has a Corefile, so only warn.
 	if names := configMapVolumes(&d.Spec.Template.Spec); !slices.Contains(names, source.DNSConfigName) {
 		level := Blocks
 		if c.ConfigMaps.Data(SystemNamespace, source.DNSConfigName) != nil {

@@ -104,6 +104,7 @@ func checkMetalLB(c *checker, speaker *appsv1.DaemonSet) {
 	}
 
 	class, _ := ContainerFlag(speakerContainer(speaker), "lb-class")
+	// Without agents, the generated values will set the class, so only installed agents block the switch.
 	if class != "" && class != c.effectiveAgentSetting("load-balancer-class") {
 		level := Differs
 		if len(c.Agents()) > 0 {
@@ -168,6 +169,7 @@ func checkAllocation(c *checker) {
 		}
 	}
 
+	// Each warning has the form "TEXT; ADVICE".
 	for _, warning := range slices.Sorted(maps.Keys(servicesByWarning)) {
 		text, advice, _ := strings.Cut(warning, "; ")
 		c.addFinding(Differs, LoadBalancer, "annotations", AbbreviateList(servicesByWarning[warning])+": "+text, advice)

@@ -13,8 +13,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// ReadLoadBalancers returns a snapshot of the load balancers as the agents would see them, with their own settings,
-// once MetalLB is gone. It reads no Secrets, and assumes that the BGP passwords exist.
+// ReadLoadBalancers returns a snapshot of the load balancers as the agents would see them once MetalLB is gone. It uses
+// the agents' settings. It reads no Secrets, and assumes that the BGP passwords exist.
 func (c *Cluster) ReadLoadBalancers(ctx context.Context, client kubernetes.Interface) (*model.Snapshot, error) {
 	namespace := c.PoolNamespace()
 	reader := poolReader{reader: kube.ClientReader(client), namespace: namespace}

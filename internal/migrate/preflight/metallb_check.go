@@ -42,6 +42,7 @@ func checkMetalLBSwitch(c *checker) {
 		}
 	}
 
+	// Find the addresses that MetalLB has assigned, but that are in none of the pools that minato reads.
 	plan := announce.New(c.LoadBalancers)
 	addresses := plan.Announcements()
 	var outsidePools []string
@@ -91,6 +92,7 @@ func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
 	})
+	// If all nodes are excluded, compareWithMetalLB reports the lost announcements instead.
 	if ignoresExclusion(speaker) && len(excludedNodes) > 0 && len(excludedNodes) < len(c.Nodes) {
 		c.addFinding(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
 			", and minato does not", c.removeExclusionAdvice())
@@ -102,6 +104,7 @@ func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
 func checkFRRConfigurations(c *checker) {
 	var userDefined []string
 	for _, o := range c.CustomObjects[frrConfigurations] {
+		// A speaker generates one object for its own node, with a name that starts with "metallb-".
 		node, _, _ := unstructured.NestedString(o.Object, "spec", "nodeSelector", "matchLabels", corev1.LabelHostname)
 		if node == "" || !strings.HasPrefix(o.GetName(), "metallb-") {
 			userDefined = append(userDefined, namespacedName(&o))
@@ -157,6 +160,7 @@ func checkRoutes(
 ) {
 	var singlePath, layer2 []string
 	for _, a := range addresses {
+		// Count the nodes that advertise the address. Only "exactly one" matters, so stop at two.
 		advertisingNodes := 0
 		for _, n := range c.Nodes {
 			if hasSpeaker[n.Name] && len(a.Routes(n.Name)) > 0 {

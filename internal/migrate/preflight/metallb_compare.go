@@ -23,6 +23,7 @@ func speakerVersion(d *appsv1.DaemonSet) string {
 	image, _, _ := strings.Cut(speakerContainer(d).Image, "@")
 	_, tag, _ := strings.Cut(path.Base(image), ":")
 	for _, release := range []string{tag, d.Labels["app.kubernetes.io/version"]} {
+		// All MetalLB releases are 0.x, so this test also rejects tags that are not versions, such as "latest".
 		if version.IsOlder(release, "1.0") {
 			return release
 		}
@@ -35,6 +36,7 @@ func speakerVersion(d *appsv1.DaemonSet) string {
 func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 	release := speakerVersion(d)
 	config := *s.LoadBalancing
+	// Before v0.15, the FRR modes send both IP families over every session, unless disableMP is set.
 	if bgpMode(d) != nativeMode && (release == "" || version.IsOlder(release, "0.15")) {
 		config.Peers = slices.Clone(config.Peers)
 		for i := range config.Peers {
@@ -128,6 +130,7 @@ func compareWithMetalLB(parent *checker, speaker *appsv1.DaemonSet, after *annou
 		c.compareAnnouncement(before, speakerNodes, cmp.Or(speakerVersion(speaker), "of an unknown release"))
 	}
 
+	// MetalLB's status objects would repeat the losses found above, so use them only if there are none.
 	if len(c.namesByFinding) == 0 {
 		c.compareStatuses()
 	}
@@ -166,6 +169,8 @@ func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, sp
 			c.removeExclusionAdvice())
 	}
 
+	// Compare MetalLB's current routes with minato's. keptWithSameLength holds the routes that minato would advertise if
+	// it used MetalLB's prefix lengths.
 	kept := advertisedRoutes(after, c.nodes, aggregateAsMinato)
 	keptWithSameLength := advertisedRoutes(after, c.nodes, aggregateAsMetalLB)
 	current := advertisedRoutes(before, speakerNodes, aggregateAsMetalLB)
@@ -175,8 +180,11 @@ func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, sp
 
 	for _, r := range slices.SortedFunc(maps.Keys(current), byPeerAndLength) {
 		name := r.prefix.String() + " to peer " + r.peer
-		peerCarriesFamily := func(p model.BGPPeer) bool { return p.Name == r.peer && p.Session.CarriesFamily(before.Addr.Is6()) }
+		peerCarriesFamily := func(p model.BGPPeer) bool {
+			return p.Name == r.peer && p.Session.CarriesFamily(before.Addr.Is6())
+		}
 		switch {
+		// minato advertises the same route.
 		case kept[r]:
 		case keptWithSameLength[r]:
 			c.recordLoss(name, "minato would advertise longer prefixes for these routes, which reach beyond their pool: %s",
@@ -214,7 +222,8 @@ func (c metalLBComparison) compareStatus(resource string, status unstructured.Un
 		return
 	}
 
-	// The status also lists peers of the other IP family, which get no routes for this Service.
+	// Start with all peers in the status, and remove those that lose nothing. First remove the peers of the other IP
+	// family: the status lists them, but they get no routes for this Service.
 	lostPeers, _, _ := unstructured.NestedStringSlice(status.Object, "status", "peers")
 	for _, p := range c.LoadBalancers.LoadBalancing.Peers {
 		carriesFamily := func(a netip.Addr) bool { return p.Session.CarriesFamily(a.Is6()) }
@@ -223,6 +232,7 @@ func (c metalLBComparison) compareStatus(resource string, status unstructured.Un
 		}
 	}
 
+	// Then remove the peers to which minato would advertise the Service. Skip addresses without an endpoint or a pool.
 	var active, onLAN bool
 	for _, addr := range svc.LoadBalancerAddrs {
 		a := c.after.Lookup(addr)

@@ -15,6 +15,7 @@ const TopicUnfinished = "unfinished"
 
 // NonProxyComponents returns the agents' components, other than the proxy, that the cluster currently depends on.
 func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
+	// The function returns true for the components that are not needed. If some reads failed, a component is kept.
 	return slices.DeleteFunc(c.AgentComponents(agents), func(component Component) bool {
 		switch component {
 		case DNS:
@@ -118,6 +119,7 @@ func (m ConfigMaps) resumeCommand(component Component) string {
 
 // nextCommand returns the command or instruction that advances the migration, or "" if nothing is left to switch.
 func (c *checker) nextCommand(plan *migrationPlan) string {
+	// Collect the components that still need a switch, and are not blocked.
 	var pending []Component
 	if AnyRunning(c.KubeProxies()) || plan.willSwitch(Proxy) {
 		pending = append(pending, Proxy)

@@ -122,6 +122,7 @@ func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 	}
 
 	for _, d := range minatoDeployments(c) {
+		// The only other workload is the controller, which counts as part of the load balancer.
 		component := map[string]Component{DNSName: DNS, ingressName: Ingress}[d.Spec.Template.Labels[NameLabel]]
 		for _, condition := range d.Status.Conditions {
 			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {

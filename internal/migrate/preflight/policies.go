@@ -16,6 +16,8 @@ import (
 // checkPolicies finds NetworkPolicies that treat minato's pods differently from the pods that they replace.
 func checkPolicies(c *checker) {
 	minatoLabels := c.dnsPodLabels()
+	// Collect the policies that allow traffic for CoreDNS but not for minato: on the client side, on the DNS server's
+	// side, or by a port name.
 	var clientPolicies, serverPolicies, namedPortPolicies []string
 	for _, d := range c.CoreDNS() {
 		coreDNSLabels := labels.Set(d.Spec.Template.Labels)
@@ -43,6 +45,7 @@ func checkPolicies(c *checker) {
 		"NetworkPolicies name a port of CoreDNS that minato's pods lack: %s",
 		"replace that name with the number 53")
 
+	// Until the switch, minato's DNS pods lack the label k8s-app=kube-dns, but they already need to reach the API.
 	preSwitchLabels := maps.Clone(minatoLabels)
 	delete(preSwitchLabels, model.DNSLabel)
 	allowsPreSwitchEgress := slices.ContainsFunc(c.NetworkPolicies, func(p networkingv1.NetworkPolicy) bool {
@@ -77,6 +80,7 @@ func (c *Cluster) needsAllowRules(pod labels.Set, p *networkingv1.NetworkPolicy)
 // usesCoreDNSPortName reports whether a policy refers to port 53 by a name that CoreDNS's pods have and minato's do
 // not, such as udp-53 in CoreDNS's Helm chart.
 func usesCoreDNSPortName(p *networkingv1.NetworkPolicy, coreDNS *corev1.PodTemplateSpec) bool {
+	// Collect the ports of all rules that can apply to traffic towards CoreDNS.
 	var ports []networkingv1.NetworkPolicyPort
 	for _, rule := range p.Spec.Egress {
 		if len(rule.To) == 0 || allowsEgressTo(p, coreDNS.Labels) {

@@ -53,6 +53,7 @@ func blockManagedProxy(c *checker, d *appsv1.DaemonSet) {
 func blockUnstoppableProxy(c *checker, topic, text string) {
 	const then = ". After that, --switch proxy removes the rules that it has left"
 	d := c.detectDistro()
+	// A known distribution (one with matchesNode) that has no hint offers no way to disable kube-proxy.
 	cannotBeDisabled := d.stopProxyHint == "" && d.matchesNode != nil
 	switch {
 	case len(findOtherProxies(c.Cluster)) > 0 || cannotBeDisabled:

@@ -49,6 +49,7 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 		}
 	}
 
+	// joinRanges turns the printed form "[a b]" into "a,b".
 	joinRanges := func(ranges []netip.Prefix) string {
 		return strings.ReplaceAll(strings.Trim(fmt.Sprint(ranges), "[]"), " ", ",")
 	}
@@ -63,6 +64,7 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 		proxy.NodePorts.Primary)
 	setIf("masquerade-all", "true", ptr.Deref(proxy.MasqueradeAll, false))
 	setIf("refuse-external-ips", "true", ptr.Deref(proxy.RefuseExternalIPs, false))
+	// The agents derive this setting from nodeport-addresses, so set it only if it differs from that.
 	setIf("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts),
 		c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
 	setIf("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
@@ -96,6 +98,8 @@ func requiredProxyFlags(c *Cluster) AgentFlags {
 		text, origin, _ = c.proxyConfig(SystemNamespace, &static[0].Spec)
 	}
 
+	// An empty origin means that the agents cannot read this configuration, so they need all of it as flags. Otherwise
+	// they need at most the pod CIDRs, if kube-proxy's usual ConfigMap is missing.
 	flags := AgentFlags{}
 	if s, err := c.parseProxySettings(text); err == nil && origin == "" {
 		flags = equivalentAgentFlags(s.config)
@@ -164,6 +168,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 		checkFelix(c)
 	}
 
+	// Report the settings that minato ignores, except those that get a finding of their own.
 	readByAgents := origin != ""
 	reported := append(checkProxyAddresses(c, settings, readByAgents), "ipvs.scheduler")
 	ignored := slices.DeleteFunc(settings.config.Ignored, func(setting string) bool {
@@ -205,6 +210,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 // keys of the reported settings.
 func checkProxyAddresses(c *checker, settings proxySettings, readByAgents bool) (reported []string) {
 	hasOtherPort := func(addr, port string) bool {
+		// addr may be a bare IP. It has a port only in the forms 1.2.3.4:PORT and [::1]:PORT.
 		hasPort := strings.Count(addr, ":") == 1 || strings.Contains(addr, "]:")
 		return hasPort && !strings.HasSuffix(addr, port)
 	}

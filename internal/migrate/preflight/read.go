@@ -197,6 +197,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	listAll := metav1.ListOptions{}
 	nodes, err := client.CoreV1().Nodes().List(ctx, listAll)
+	// A Forbidden error is reported below, together with the other missing permissions.
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, fmt.Errorf("list the Nodes: %w", err)
 	}
@@ -230,6 +231,7 @@ func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster,
 	}
 	endpointSlices, err := client.DiscoveryV1().EndpointSlices(SystemNamespace).List(ctx, listAll)
 	if c.checkRead("the endpoints of DNS", err) {
+		// Keep the result non-nil even if it is empty, because nil means "not read".
 		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, endpointSlices.Items...)
 	}
 
@@ -239,7 +241,8 @@ func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster,
 		c.readConfigMap(ctx, client, ref[0], ref[1])
 	}
 
-	c.readConfigMap(ctx, client, c.PoolNamespace(), metallb.PoolConfigName) // the agents' ConfigMap names the namespace
+	// Read this ConfigMap last, because the agents' ConfigMap sets the pool namespace.
+	c.readConfigMap(ctx, client, c.PoolNamespace(), metallb.PoolConfigName)
 	c.readCustomObjects(ctx, client, componentResources())
 	return c, ctx.Err()
 }
@@ -373,7 +376,7 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 
-	// Only the lookups matter here: they name the ConfigMaps that the flags of ingress-nginx refer to.
+	// Discard the result. The call is made only to learn which ConfigMaps the flags of ingress-nginx refer to.
 	c.findNginxControllers(func(namespace, name string) map[string]string {
 		add(namespace, name)
 		return nil

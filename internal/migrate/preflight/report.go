@@ -111,6 +111,7 @@ func Check(cluster *Cluster) Report {
 		check(&c)
 	}
 
+	// The chart values depend on the findings so far, and the next two checks depend on the values.
 	c.report.Values = chartValues(&c)
 	checkAdmission(&c)
 	checkFirewall(&c)

@@ -68,6 +68,7 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	components := values.Agent.Components
 	plan := &migrationPlan{hasAgents: len(components) > 0, servesLoadBalancers: slices.Contains(components, LoadBalancer)}
 
+	// classify sorts a component into the plan. served says whether minato serves it even without a switch.
 	classify := func(component Component, needsSwitch, served bool) {
 		switch {
 		case needsSwitch && (c.hasBlocker(component, remedyUserAction) || c.hasBlocker(component, remedyNone)):
@@ -89,6 +90,7 @@ func newMigrationPlan(c *checker) *migrationPlan {
 		classify(Proxy, needsSwitch, served)
 	}
 
+	// Plan DNS unless it cannot be migrated, or minato was installed without its DNS pods.
 	if !c.hasBlocker(DNS, remedyNone) && (!c.isInstalled() || c.MinatoDNS() != nil) {
 		classify(DNS, c.needsDNSSwitch(), values.DNS.Serve || c.MinatoServesDNS())
 	}
@@ -158,6 +160,7 @@ func installSteps(c *checker) (steps []Step) {
 	addRolloutWait := func(namespace, workloads string) {
 		install.Commands = append(install.Commands, "kubectl -n "+namespace+" rollout status --timeout 5m "+workloads)
 	}
+	// Without a Ready node the CNI plugin is still missing, so waiting for the rollout would time out.
 	if len(filterItems(c.Nodes, IsNodeReady)) == 0 {
 		return append(steps, install, newStep("Install the CNI plugin, and wait until all nodes and pods are Ready."))
 	}
@@ -242,6 +245,7 @@ func (p *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 		return append(steps, newStep(text, "helm uninstall minato -n "+InstallNamespace))
 	}
 
+	// Helm records the name and the namespace of the release in annotations on each workload.
 	var annotations map[string]string
 	if deployments := minatoDeployments(c.Cluster); len(deployments) > 0 {
 		annotations = deployments[0].Annotations

@@ -151,6 +151,7 @@ func (m ConfigMaps) ingressPolicy(namespace string, pod *corev1.PodSpec) (p mode
 func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 	byClass := map[string]*TakeOver{}
 	controllers := c.nginxControllers()
+	// Find minato's Ingress workloads that take over a class, and the ingress-nginx that each one replaces.
 	for _, d := range c.ingressDeployments() {
 		t := &TakeOver{
 			Class:      d.Spec.Template.Labels[classLabel],
@@ -168,6 +169,7 @@ func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 		byClass[t.Class] = t
 	}
 
+	// Add the classes whose minato pods are gone, but whose label is still on a Service of ingress-nginx.
 	for i := range c.Services {
 		s := &c.Services[i]
 		for key := range s.Labels {
@@ -195,6 +197,7 @@ func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 // Service. A matching class is not enough, because anybody can start an ingress-nginx for that class.
 func (t *TakeOver) replacesController(c *NginxController) bool {
 	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(class string) bool {
+		// The controller must be in the namespace of the Service that minato publishes.
 		if !strings.HasPrefix(t.publishedService(class), c.GetNamespace()+"/") {
 			return false
 		}
@@ -248,6 +251,7 @@ func (t *TakeOver) MapPorts(s *corev1.Service) (mapped []discoveryv1.EndpointPor
 			continue
 		}
 
+		// minato's container ports are named "http" and "https", or else by protocol and number, such as "tcp-22".
 		name := strings.ToLower(string(protocol)) + "-" + strconv.Itoa(int(number))
 		for scheme, defaultPort := range map[string]int32{"http": 80, "https": 443} {
 			if protocol == corev1.ProtocolTCP && number == t.Nginx.Flags.Port(scheme+"-port", defaultPort) {

@@ -153,6 +153,7 @@ func (c takeOverChecker) checkStatus() {
 			return namespacedName(s) == c.publishedService(class)
 		})
 		switch {
+		// ingress-nginx publishes no address, so none can change.
 		case len(c.Services) == 0 || nginxFlags.HasBool("update-status", false):
 			return
 		case !publishesClientService:
@@ -162,7 +163,9 @@ func (c takeOverChecker) checkStatus() {
 			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show "+nginxFlags.Value(addressFlag),
 				advice(addressFlag, nginxFlags.Value(addressFlag)))
 		case minatoFlags.Value(addressFlag) != "":
+			// minato publishes a fixed address, and ingress-nginx has no different one.
 			continue
+		// With neither flag, ingress-nginx publishes the addresses of its nodes.
 		case nginxFlags.Value(serviceFlag) == "":
 			c.addClassFinding(Blocks, "status", "the Ingresses show the addresses of nodes, and would show that of Service "+
 				c.publishedService(class), advice(addressFlag, "ADDRESS,ADDRESS"))
@@ -173,6 +176,7 @@ func (c takeOverChecker) checkStatus() {
 		default:
 			continue
 		}
+		// A finding was added, and one is enough.
 		return
 	}
 }
@@ -251,6 +255,7 @@ func (c takeOverChecker) checkNodes(svc *corev1.Service) {
 			func(in corev1.LoadBalancerIngress) bool { return addr != "" && in.IP == addr })
 	}
 
+	// If clients connect to the addresses of specific nodes, each of these nodes needs a minato pod.
 	publishesNodeAddress := slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
 		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return hasAddress(svc, a.Address) })
 	})
@@ -330,11 +335,13 @@ func (c takeOverChecker) admitsAllProxyClients(s *corev1.Service) bool {
 		return false
 	}
 
+	// An internal load balancer admits fewer clients than a public one.
 	proxyIsPublic := c.proxyService.Spec.Type == corev1.ServiceTypeLoadBalancer && !isInternalLoadBalancer(c.proxyService)
 	if proxyIsPublic && isInternalLoadBalancer(s) {
 		return false
 	}
 
+	// A Service without source ranges admits every client.
 	nginxRanges := convertWithSourceRanges(s).SourceRanges
 	if len(nginxRanges) == 0 {
 		return true

@@ -106,6 +106,7 @@ func (f AgentFlags) MarshalJSON() ([]byte, error) {
 	typed := map[string]json.RawMessage{}
 	for key, value := range f {
 		typed[key], _ = json.Marshal(value)
+		// The round trip rejects texts such as "007" and "+1", which are not valid JSON numbers.
 		n, _ := strconv.Atoi(value)
 		isInteger := value == strconv.Itoa(n)
 		if isInteger || value == "true" || value == "false" {
@@ -146,18 +147,22 @@ func chartValues(c *checker) Values {
 	return values
 }
 
+// ingressValues returns the chart values under the key ingress. An existing installation keeps its settings.
+// agentsClass is the load balancer class that the agents serve.
 func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 	workload := c.defaultIngressWorkload()
 	if workload != nil && workload.Kind == "DaemonSet" {
 		values.Kind = workload.Kind
 		values.Tolerations = workload.Spec.Template.Spec.Tolerations
 	} else if workload == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesAnywhere) {
+		// Cilium may announce the address from any node, so every node needs an Ingress pod.
 		values.Kind = "DaemonSet"
 		values.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
 	}
 
 	svc := c.defaultIngressService()
 	isLoadBalancer := svc != nil && svc.Spec.Type == corev1.ServiceTypeLoadBalancer
+	// In a cloud, a new installation gets a NodePort Service, so that no cloud load balancer is created unasked.
 	switch {
 	case svc == nil && c.MayUseCloudLB():
 		values.Service.Type = corev1.ServiceTypeNodePort
@@ -169,6 +174,7 @@ func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 	case isLoadBalancer && ptr.Deref(svc.Spec.LoadBalancerClass, "") != agentsClass:
 		values.Service.Class = ptr.Deref(svc.Spec.LoadBalancerClass, "none")
 	case !isLoadBalancer && agentsClass == "" && webPortsTaken(c):
+		// k3s's ServiceLB already uses ports 80 and 443, and ignores a Service with a class.
 		values.Service.Class = model.LoadBalancerClass
 	}
 	return values
@@ -212,6 +218,7 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 	flags := AgentFlags{}
 	if slices.Contains(components, Proxy) {
 		flags = requiredProxyFlags(c)
+		// Without any proxy, the ClusterIP of the API does not work yet, so the agents need its real addresses.
 		if !c.hasOtherProxy() && !c.isInstalled() {
 			flags.setIfNotEmpty("api-server", strings.Join(c.APIServers, ","))
 		}
@@ -220,6 +227,7 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 		}
 	}
 
+	// Move the agents' health port if another proxy may be listening on the default one.
 	installsBesideProxy := len(findOtherProxies(c)) > 0 && !c.isInstalled()
 	if installsBesideProxy || slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
 		flags["health-port"] = fmt.Sprint(model.AlternateHealthPort)
@@ -247,6 +255,8 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 	return flags
 }
 
+// dnsValues returns the chart values under the key dns. It disables DNS if minato was installed without it, or if DNS
+// cannot be migrated.
 func dnsValues(c *checker) DNSValues {
 	minatoDNS := c.MinatoDNS()
 	if minatoDNS == nil && (c.isInstalled() || c.hasBlocker(DNS, remedyNone)) {
@@ -254,7 +264,9 @@ func dnsValues(c *checker) DNSValues {
 	}
 
 	values := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.unclaimedClusterDNS()}
+	// Serve queries without a switch if the cluster has no DNS, or if the installed chart already does so.
 	values.Serve = values.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
+	// If minato's chart has created the Service kube-dns, keep its address.
 	for _, s := range c.DNSServices() {
 		fromMinatoChart := s.Annotations["helm.sh/resource-policy"] != "" && !isFromCoreDNSChart(s)
 		if values.Serve && s.Name == model.DNSLabelValue && fromMinatoChart {
@@ -262,6 +274,7 @@ func dnsValues(c *checker) DNSValues {
 		}
 	}
 
+	// Run as many pods as the largest DNS Deployment has, if that is more than the default of 2.
 	for _, d := range append(c.CoreDNS(), minatoDNS) {
 		if d != nil && Replicas(d) > max(2, values.Replicas) {
 			values.Replicas = Replicas(d)

@@ -48,6 +48,7 @@ func missingChartValues(c *Cluster) (faults []report.Fault) {
 			fmt.Sprint("agent.config.health-port=", model.AlternateHealthPort))
 	}
 
+	// The remaining values matter only if the agents are the Service proxy.
 	if !slices.ContainsFunc(c.Agents(), c.AgentsServeProxy) {
 		return faults
 	}

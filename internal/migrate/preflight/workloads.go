@@ -103,9 +103,9 @@ func AnyRunning(sets []*appsv1.DaemonSet) bool {
 	return slices.ContainsFunc(sets, func(d *appsv1.DaemonSet) bool { return !IsStopped(d) })
 }
 
-// KubeProxies returns kube-proxy's Linux DaemonSets, including stopped ones. A stopped DaemonSet has no pod to prove
-// that its namespace belongs to an administrator. It is therefore returned from an untrusted namespace only if the
-// cluster has no trusted one.
+// KubeProxies returns kube-proxy's Linux DaemonSets, including stopped ones. A namespace is trusted if it has
+// hostNetwork pods, which a stopped DaemonSet lacks. So a stopped DaemonSet in an untrusted namespace is returned too,
+// but only if there is no trusted one.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
 	candidates := slices.DeleteFunc(w.daemonSetsRunning("kube-proxy"), func(d *appsv1.DaemonSet) bool {
 		return !d.Spec.Template.Spec.HostNetwork || (w.mayBelongToTenant(d) && !IsStopped(d))
@@ -124,9 +124,9 @@ func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
 	})
 }
 
-// Agents returns minato-agent's DaemonSets. Their image gets run on the nodes, and any tenant can create a DaemonSet
-// with their label. A DaemonSet therefore counts only if the cluster admits its hostNetwork pods, or if it is in an
-// administrator's namespace: kube-system, minato-system, or the --agent-namespace of minato-dns.
+// Agents returns minato-agent's DaemonSets. Any tenant can create a DaemonSet with the agents' label, and a migration
+// would run its image on the nodes. A DaemonSet therefore counts only if the cluster admits its hostNetwork pods, or if
+// it is in an administrator's namespace: kube-system, minato-system, or the --agent-namespace of minato-dns.
 func (w *Workloads) Agents() []*appsv1.DaemonSet {
 	trusted := []string{SystemNamespace, InstallNamespace}
 	if d := w.MinatoDNS(); d != nil {
@@ -155,8 +155,8 @@ func (w *Workloads) onlyTrusted(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
 	return slices.DeleteFunc(sets, w.mayBelongToTenant)
 }
 
-// mayBelongToTenant reports whether nothing shows that an administrator created a DaemonSet: it is outside kube-system
-// and MetalLB's default namespace, and has no hostNetwork pods.
+// mayBelongToTenant reports whether a tenant could have created a DaemonSet. That is the case if it is outside
+// kube-system and MetalLB's default namespace, and has no hostNetwork pods.
 func (w *Workloads) mayBelongToTenant(d *appsv1.DaemonSet) bool {
 	return d.Namespace != SystemNamespace && d.Namespace != metallb.PoolConfigNamespace && !w.hasHostNetworkPods(d)
 }
@@ -201,6 +201,7 @@ func (m ConfigMaps) parseSettings(namespace string, pod *corev1.PodSpec) map[str
 			return values // end of file, or a syntax error that the agent reports itself
 		}
 
+		// A scalar has a Value, and a list has its items in Content.
 		for key, node := range settings {
 			if node.Value != "" {
 				values[key] = append(values[key], node.Value)

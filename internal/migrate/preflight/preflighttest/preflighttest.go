@@ -38,6 +38,7 @@ func NewFakeClients(t testing.TB, manifests string) (*fake.Clientset, *dynamicfa
 		}
 
 		typed, err := scheme.Scheme.New(u.GroupVersionKind())
+		// A kind that client-go's scheme does not know is a custom resource.
 		if err != nil {
 			custom = append(custom, u)
 			continue
