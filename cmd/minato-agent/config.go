@@ -49,7 +49,8 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 		return err
 	}
 
-	// If an invalid take-over setting came from the file, report its position there. The caller reports all others.
+	// Validate the take-over settings here only to add the position in the file to an error. The error's text starts with
+	// the flag's name. If that flag is not from the file, the caller reports the error.
 	if err := cfg.ValidateTakeOver(); err != nil {
 		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
 		if s, ok := settingsByName[name]; ok {
@@ -79,6 +80,7 @@ func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
 	}
 
 	text, err := s.SingleValue()
+	// An empty value is an error for a boolean, and selects the default for any other flag.
 	if _, isBool := typed.Get().(bool); isBool {
 		text = flagfile.NormalizeBool(text)
 		if err == nil && text == "" {

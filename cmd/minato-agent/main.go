@@ -40,6 +40,7 @@ func main() {
 	}
 }
 
+// run parses the flags, and then performs a one-off action such as --cleanup, or runs the selected workload.
 func run(ctx context.Context, args []string) error {
 	logOptions := &slog.HandlerOptions{ReplaceAttr: redact.LogAttr}
 	cfg := agent.Config{Log: slog.New(slog.NewTextHandler(os.Stderr, logOptions))}

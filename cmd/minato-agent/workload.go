@@ -71,6 +71,7 @@ var (
 func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error {
 	cfg.Log.Info("minato-agent starts", "version", version.Release, "workload", cmp.Or(cfg.Workload.Name, "agent"))
 
+	// isPod is false for the agent, which is not in the map. An empty list means that all flags are accepted.
 	usedFlags, isPod := flagsByWorkload[cfg.Workload.Name]
 	var metricsAddrs []netip.Addr
 	fs.Visit(func(f *flag.Flag) {
@@ -147,6 +148,7 @@ func newPodConfig(cfg agent.Config) (workload.Config, error) {
 		return pod, fmt.Errorf("--ingress-class needs the name of one class, not %q", ingress.Class)
 	}
 
+	// The default Service is minato-ingress, or minato-ingress-CLASS, in the pod's namespace.
 	if ingress.Service == (model.ServiceName{}) {
 		ingress.Service = model.IngressService
 		ingress.Service.Namespace = cmp.Or(os.Getenv("POD_NAMESPACE"), ingress.Service.Namespace)
