@@ -165,15 +165,15 @@ func (s *Set) readByKind(o *object) {
 		o.namespace = ""
 	}
 
-	i := slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return b.kind() == o.kind })
+	builtInIndex := slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return b.kind() == o.kind })
 	isKnownKind := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
 		o.kind == "CustomResourceDefinition" || o.kind == "APIService"
-	if i < 0 && !isKnownKind {
-		i = slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return isSimilar(b.kind(), o.kind) })
+	if builtInIndex < 0 && !isKnownKind {
+		builtInIndex = slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return isSimilar(b.kind(), o.kind) })
 	}
 
 	intendedKind := ""
-	if i < 0 && !isKnownKind {
+	if builtInIndex < 0 && !isKnownKind {
 		intendedKind = similarKind(o.apiVersion, o.kind)
 	}
 
@@ -198,8 +198,8 @@ func (s *Set) readByKind(o *object) {
 		s.readGatewayAPI(o)
 	case strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io"):
 		s.readCustomResource(o)
-	case i >= 0:
-		s.decodeBuiltIn(o, builtInKinds[i])
+	case builtInIndex >= 0:
+		s.decodeBuiltIn(o, builtInKinds[builtInIndex])
 		s.addObject(o)
 	case !isKnownKind: // it may be a kind of a newer Kubernetes
 		s.UnknownKinds = append(s.UnknownKinds, strings.TrimSuffix(o.kind+"."+group, "."))

@@ -56,8 +56,8 @@ func (s *Set) readCustomResource(o *object) {
 	s.reportAttachedPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.apiGroup())
 
-	isSetting := slices.ContainsFunc(configKindSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
-	if !isSetting && o.name != "" { // without a name, it is the configuration file of a tool
+	isConfigOnly := slices.ContainsFunc(configKindSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
+	if !isConfigOnly && o.name != "" { // without a name, it is the configuration file of a tool
 		s.operatorResources[o.namespace] = append(s.operatorResources[o.namespace], o)
 	}
 }

@@ -102,18 +102,18 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 		})
 	}
 
-	isHost := func(v variableField) bool { return strings.Contains(v.field, ".hostname") }
+	isHostname := func(v variableField) bool { return strings.Contains(v.field, ".hostname") }
 	hasFixedHostnames := listenerExists && len(spec.Hostnames) > 0 && route.variableAt("spec.hostnames") == nil
 	for i, value := range gatewayVariables {
 		inListener := strings.HasPrefix(value.field, "spec.listeners.") && !strings.Contains(value.field, ".tls.")
-		if inListener && (!isHost(value) || hasFixedHostnames) {
+		if inListener && (!isHostname(value) || hasFixedHostnames) {
 			return &gatewayVariables[i]
 		}
 	}
 
 	for i, routeVar := range route.variables {
 		isSameVariable := func(v variableField) bool { return v.variable == routeVar.variable }
-		if listenerExists && isHost(routeVar) && !slices.ContainsFunc(gatewayVariables, isSameVariable) {
+		if listenerExists && isHostname(routeVar) && !slices.ContainsFunc(gatewayVariables, isSameVariable) {
 			return &route.variables[i]
 		}
 	}

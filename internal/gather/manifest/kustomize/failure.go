@@ -168,13 +168,13 @@ func (b *build) failedJSONPatch(message string) *patch {
 	}
 
 	failedOp := cmp.Or(match[1:]...)
-	namesPath := strings.Contains(message, "/")
+	mentionsPath := strings.Contains(message, "/")
 
 	var failed *patch
 	for i, p := range b.patches {
 		value, _ := p.JSON() // an invalid patch has no operations
 		fits := slices.ContainsFunc(document.DecodeLenient[[]operation](value), func(o operation) bool {
-			return o.Op == failedOp && (!namesPath || strings.Contains(message, o.Path))
+			return o.Op == failedOp && (!mentionsPath || strings.Contains(message, o.Path))
 		})
 		if !fits {
 			continue

@@ -66,17 +66,17 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 			if source.Header().Kind != "Application" {
 				prefix = "spec.template."
 			}
-			filled := document.NewRendered(application, "", "", func(f string) document.Position {
+			expanded := document.NewRendered(application, "", "", func(f string) document.Position {
 				return source.Locate(prefix + f)
 			})
 
 			valuesField := field + ".helm.values"
-			if filled.Field(valuesField+"Object") != nil {
+			if expanded.Field(valuesField+"Object") != nil {
 				valuesField += "Object"
 			}
-			rel.AddValuesField(filled, valuesField)
+			rel.AddValuesField(expanded, valuesField)
 
-			if prefix != "" && placeholderPattern.Match(filled.Field(field)) {
+			if prefix != "" && placeholderPattern.Match(expanded.Field(field)) {
 				rel.UnreadValues = append(rel.UnreadValues, "some parameters of its generator")
 			}
 		},

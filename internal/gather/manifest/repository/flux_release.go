@@ -162,11 +162,11 @@ func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 		source := d.deployedObjects.find(from.objectRef, rel.Source.Namespace())
 		field := "data." + cmp.Or(from.ValuesKey, "values.yaml")
 		isConfigMap := from.Kind == "ConfigMap" && source != nil
-		known := isConfigMap && source.Field("sops") == nil && source.Field(field) != nil
+		isReadable := isConfigMap && source.Field("sops") == nil && source.Field(field) != nil
 		switch {
 		case isConfigMap && source.Field("data") != nil && source.Field(field) == nil:
 			rel.Failf("ConfigMap %s has no %s", from.Name, field)
-		case from.TargetPath != "" && known:
+		case from.TargetPath != "" && isReadable:
 			value := document.DecodeLenient[string](source.Field(field))
 			bare := strings.Trim(value, `"'`)
 			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath, Value: bare, ForceString: bare != value})
@@ -175,7 +175,7 @@ func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 				Name:  from.TargetPath,
 				Value: "${VALUE_OF_" + strings.ToUpper(strings.ReplaceAll(normalizeName(from.ValuesKey), "-", "_")) + "}",
 			})
-		case known:
+		case isReadable:
 			d.addConfigMapValues(rel, source, field)
 		default:
 			rel.UnreadValues = append(rel.UnreadValues, from.Kind+" "+from.Name)

@@ -63,11 +63,11 @@ func (v *postBuild) collectVariables(s objectIndex) (values map[string]*string, 
 
 		data := mergeMaps(document.DecodeLenient[map[string]string](d.Field("data")),
 			document.DecodeLenient[map[string]string](d.Field("stringData")))
-		plain := from.Kind == "ConfigMap" && d.Field("sops") == nil
+		isPlainText := from.Kind == "ConfigMap" && d.Field("sops") == nil
 		complete = complete && len(data) > 0 // an empty source may be filled at run time
 		for name, value := range data {
 			values[name] = nil
-			if plain {
+			if isPlainText {
 				values[name] = &value
 			}
 		}

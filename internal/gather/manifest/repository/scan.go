@@ -301,27 +301,27 @@ func (s *scanner) findEntries() (entries []entry) {
 
 	var targets []deployTarget
 	for i, p := range s.paths {
-		for _, f := range p.dirs {
-			plain := entry{pathIndex: i}
-			for _, file := range f.files {
+		for _, dir := range p.dirs {
+			deployerFiles := entry{pathIndex: i}
+			for _, file := range dir.files {
 				outline, hasOutline := s.outlines[file]
 				if hasOutline && (p.isKustomization || !outline.IsComponent) {
 					entries = append(entries, entry{
 						files:           []string{file},
 						isKustomization: true,
 						pathIndex:       i,
-						included:        !p.isKustomization && included[f.path],
+						included:        !p.isKustomization && included[dir.path],
 					})
 				} else if fileTargets := s.deployTargetsIn(file); len(fileTargets) > 0 {
 					targets = append(targets, fileTargets...)
 					if !included[file] {
-						plain.files = append(plain.files, file)
+						deployerFiles.files = append(deployerFiles.files, file)
 					}
 				}
 			}
 
-			if len(plain.files) > 0 {
-				entries = append(entries, plain)
+			if len(deployerFiles.files) > 0 {
+				entries = append(entries, deployerFiles)
 			}
 		}
 	}

@@ -62,18 +62,18 @@ func (r *Root) borrowObjects(candidates []sharedObject) {
 	})
 
 	contents := map[string][]byte{}
-	disputed := map[string]bool{}
+	skip := map[string]bool{}
 	for _, o := range candidates {
 		value := o.referencedFields()
 		name := objectID(o.Document)
-		disputed[name] = disputed[name] || (contents[name] != nil && !bytes.Equal(contents[name], value))
+		skip[name] = skip[name] || (contents[name] != nil && !bytes.Equal(contents[name], value))
 		contents[name] = value
 	}
 
 	for _, o := range candidates {
-		if name := objectID(o.Document); !disputed[name] && r.updateClaims()[name] == nil {
+		if name := objectID(o.Document); !skip[name] && r.updateClaims()[name] == nil {
 			r.SharedDocuments = append(r.SharedDocuments, o.Document)
-			disputed[name] = true // add each object only once
+			skip[name] = true // add each object only once
 		}
 	}
 }
