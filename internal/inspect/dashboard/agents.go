@@ -33,6 +33,7 @@ func (c *cluster) readAgentStatus(ctx context.Context) (AgentStatus, error) {
 		byNode[p.Node] = append(byNode[p.Node], podComponents(p)...)
 	}
 
+	// Findings about the whole cluster belong to no node, so they go under the key "".
 	for _, problem := range status.Problems {
 		byNode[""] = append(byNode[""], Component{Name: "minato", Error: problem})
 	}

@@ -25,12 +25,14 @@ func (g *graph) addCall(c *check.Call) {
 	finding, hasFinding := g.findings.findingsByCall[c]
 	name := explain.ParseObjectName(c.Service)
 	e := Edge{Outcome: Passes}
+	// The call resolves to no Service, but its finding may name the Service that was meant.
 	if c.Service == "" && finding.Cause.Kind == "Service" {
 		name = finding.Cause.ObjectName
 	}
 
 	s := g.snapshot.Service(name)
 	label := c.To
+	// Skip a call if there is no Service to draw, or if it fails without a finding or a lack of endpoints to explain it.
 	unknownTarget := s == nil && (!hasFinding || name.Name == "")
 	failsWithoutFinding := c.Verdict != explain.Delivered && !hasFinding && c.Code != model.NoEndpoints
 	if unknownTarget || failsWithoutFinding {

@@ -28,8 +28,8 @@ type clientIndex struct {
 	pods             map[netip.Addr]client
 	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
 	originByWorkload map[model.ObjectRef]string // the origin of one running pod
-	// The kernel tracks connections for longer than their pods live. So used records the pods that were looked up, and the
-	// next clientIndex receives them as previous.
+	// The kernel tracks connections for longer than their pods live. So used records the pods that were looked up, and
+	// becomes the next index's previous.
 	used, previous map[netip.Addr]client
 }
 
@@ -51,11 +51,14 @@ func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr
 		if p.HostNetwork || !p.Addr.IsValid() {
 			continue
 		}
+
+		// Represent each workload by its running pod with the smallest name, so that the choice is stable.
 		current := index.originByWorkload[c.workload]
 		if !p.IsTerminated() && (current == "" || c.origin < current) {
 			index.originByWorkload[c.workload] = c.origin
 		}
 
+		// The address of a terminated pod may have been reused, so a running pod takes precedence.
 		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
 			_, taken := index.pods[a]
 			if a.IsValid() && (!taken || !p.IsTerminated()) {
@@ -76,7 +79,8 @@ func (d *clientIndex) addProxies() {
 	}
 }
 
-// clientAt returns the client at an address. pod is its "namespace/name" if the flow reports one.
+// clientAt returns the client at an address, and remembers a known pod for the next index. pod is the client's
+// "namespace/name" if the flow reports one.
 func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	c, known := d.pods[a]
 	if !known {

@@ -61,8 +61,8 @@ type Config struct {
 	// Check checks all Services and Ingresses. It is called only while a page is open, and never twice at a time.
 	Check func(context.Context) (check.Report, error)
 	Pods  func(context.Context) ([]model.Pod, error)
-	// Flows prints the output of `minato flows`. It is called like Check. If it is nil, the map shows only the connections
-	// that objects declare.
+	// Flows prints the output of `minato flows`. It is called only while a page is open. If it is nil, the map shows only
+	// the connections that objects declare.
 	Flows func(context.Context, controlsocket.Query, io.Writer) error
 
 	NodeLocalServices map[model.ServiceName]bool // Services that every node answers itself
@@ -228,7 +228,8 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 
 	refreshed := wake.New()
 	work := s.refreshers()
-	if s.Flows != nil && !s.isRemote() { // agents would send every connection of the cluster through its API server
+	// Watch only a local instance. In a remote cluster, the agents would send every connection through the API server.
+	if s.Flows != nil && !s.isRemote() {
 		work = append(work, s.recorder.watchNewFlows)
 	}
 
@@ -315,7 +316,8 @@ func (s *server) serveExplain(w http.ResponseWriter, r *http.Request) {
 		NotChecked:     result.NotChecked.Texts(),
 		Doubtful:       result.Doubt != "",
 		Unknown:        result.Unknown.String(),
-		Advice: slices.DeleteFunc(slices.Clone(result.Advice), func(line string) bool { // these are shown first
+		// Drop the advice that repeats Cause or Fix, because the page shows those first.
+		Advice: slices.DeleteFunc(slices.Clone(result.Advice), func(line string) bool {
 			return line == result.Cause || line == result.Fix || line == result.Cause+": "+result.Fix
 		}),
 	}

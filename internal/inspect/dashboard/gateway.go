@@ -82,7 +82,8 @@ func (i *Ingress) addRoute(newRoute func() Route) {
 	i.Routes = append(i.Routes, newRoute())
 }
 
-// addGateways adds the Gateways and the routes, which the page shows like Ingresses.
+// addGateways adds the Gateways and the routes to out.Ingresses, and counts the broken ones. ListenerSets and
+// BackendTLSPolicies are added only if they have findings.
 func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 	add := func(ref model.ObjectRef, listed Ingress, matches bool) {
 		listed.Health = checked.gateways[ref]

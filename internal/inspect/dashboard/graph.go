@@ -26,8 +26,8 @@ type graph struct {
 	filter   filter
 	boxes    map[string]*Box
 	edges    map[[2]string]*Edge
-	// aliases has the objects that are drawn as another one: a workload as its Service, and the Service in front of a
-	// Gateway as that Gateway.
+	// aliases maps an object to the Box of another object that is drawn in its place. A workload is drawn as its Service,
+	// and a Gateway's Service as the Gateway.
 	aliases map[model.ObjectRef]*Box
 	routes  *route.Plan // nil until canaryPaths needs it
 }
@@ -50,6 +50,7 @@ func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *
 
 	workloads := withCallers(recorded.workloads, checked.calls)
 	for svc := range s.Services() {
+		// Skip the Service of a Gateway that was added above, because the Gateway's Box represents it.
 		if svc.GatewayUID == "" || g.aliases[serviceRef(svc.Name)] == nil {
 			g.addService(svc, workloads)
 		}
@@ -127,6 +128,7 @@ func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 		g.edges[key] = merged
 	}
 
+	// Take the outcome and query of e if it is worse, or if it is equally bad and the first one seen in real traffic.
 	order := e.Outcome.compare(merged.Outcome)
 	firstObserved := e.Observed && !merged.Observed
 	if order < 0 || (order == 0 && firstObserved) {
@@ -168,6 +170,7 @@ func (g *graph) edgeToPort(s *model.Service, index int, external bool) Edge {
 	return e
 }
 
+// addService adds the Box of a Service and, if it is exposed, an Edge from outside. workloads is keyed by pod name.
 func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRef) {
 	b := g.ensureBox(serviceRef(s.Name), g.findings.serviceHealth(s))
 	b.service = s
@@ -176,6 +179,7 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 	for backend := range s.AllBackends() {
 		if w, known := workloads[backend.Pod]; known {
 			b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name)
+			// A workload behind several Services is drawn as the Service of the same name, or else as the first one.
 			if g.aliases[w] == nil || w.ObjectName == s.Name {
 				g.aliases[w] = b
 			}
@@ -211,6 +215,8 @@ func (g *graph) describeService(b *Box, nodeLocal bool) {
 	}
 
 	b.Query = Query{To: s.Name.Name + "." + s.Name.Namespace, Namespace: s.Name.Namespace}
+
+	// A click on the Box explains the port with the worst outcome.
 	var worst Outcome
 	for i := range s.Ports {
 		e := g.edgeToPort(s, i, viaClusterIP)
@@ -233,7 +239,8 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 		e = g.edgeToPort(s, slices.Index(s.Ports, *port), viaClusterIP)
 	}
 
-	// Whether a problem matters depends on the controller, so the check decides.
+	// Whether the problem breaks traffic depends on the controller. So use the outcome that the check gave the Ingress or
+	// route, if that is worse.
 	if problem != nil && from.Outcome.compare(e.Outcome) < 0 {
 		e.Outcome = from.Outcome
 		e.Reason = problem.Text
@@ -274,6 +281,7 @@ func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 	return g.routes.CanaryPaths(i)
 }
 
+// addIngress adds the Box of an Ingress, with edges from outside and to its backends. A click explains the worst path.
 func (g *graph) addIngress(i *model.Ingress) {
 	b := g.ensureBox(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.findings.ingresses[i.Name])
 	g.extendMatch(b, func() bool {
@@ -326,6 +334,7 @@ func (g *graph) addGateway(gateway *model.Gateway) {
 	g.connectParent(g.outsideBox(), b, Passes, b.Query)
 }
 
+// addRoute adds the Box of a route, with edges from its Gateways and to its backends. A click explains the worst rule.
 func (g *graph) addRoute(r *model.Route) {
 	b := g.ensureBox(r.Ref, g.findings.gateways[r.Ref])
 	g.extendMatch(b, func() bool {
@@ -371,6 +380,7 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 		return
 	}
 
+	// Start with what the check has found about the Service's port.
 	if l.to.Kind == "Service" {
 		if s, i := g.findServicePort(l); i >= 0 {
 			e = g.edgeToPort(s, i, l.external)
@@ -385,6 +395,7 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 		}
 	}
 
+	// An observed failure takes precedence, unless the check's outcome is worse.
 	if outcome, reason := l.outcome(deniedRecently); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
 		e.Outcome = outcome
 		e.Reason = reason
@@ -454,9 +465,10 @@ func (g *graph) resolveBox(ref model.ObjectRef) *Box {
 	return g.ensureBox(ref, Health{})
 }
 
+// outcome says how the link's connections have fared. The reason is empty if they pass.
 func (l link) outcome(deniedRecently bool) (o Outcome, reason string) {
 	switch {
-	case l.nowAllowed:
+	case l.nowAllowed: // the denials are from before the policies were fixed
 	case l.deniedPackets > 0 && deniedRecently:
 		return Fails, "a NetworkPolicy denies it"
 	case l.deniedPackets > 0:

@@ -57,6 +57,7 @@ func (h Health) worstReason() string {
 // connections to an address other than the ClusterIP.
 func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health {
 	return h.withoutFindings(func(f Cause) bool {
+		// Findings about external addresses and external clients do not affect connections to the ClusterIP.
 		if f.code == model.AddressMissing || f.code == model.AddressUnreachable || f.code == model.AddressConflict {
 			return !external
 		}
@@ -64,6 +65,7 @@ func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health
 			return true
 		}
 
+		// Drop a finding about another port, unless the whole Service has no ready backend.
 		var index int
 		_, err := fmt.Sscanf(f.field, "spec.ports[%d]", &index)
 		return err == nil && index != portIndex && svc.HasReadyBackend()

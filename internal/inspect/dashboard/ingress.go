@@ -48,7 +48,7 @@ func searchIngress(ing *model.Ingress, text string) (out Ingress, found bool) {
 	matchesIngress := anyContains(text, ing.Name.String(), ing.Class) || anyContains(text, out.Addrs...)
 	forEachPath(ing, nil, func(rule, host, path string, b model.IngressBackend) {
 		switch {
-		case !matchesIngress && !anyContains(text, rule, b.String()):
+		case !matchesIngress && !anyContains(text, rule, b.String()): // no match, so skip the path
 		case len(out.Routes) == MaxRoutes:
 			out.OmittedRoutes++
 		default:

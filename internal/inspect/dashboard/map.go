@@ -108,6 +108,7 @@ func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) 
 // priority, then doubtful connections, then working ones, then unconnected boxes. Connection counts play no role, so
 // the selection is stable while traffic varies.
 func (m *Map) selectFromGraph(g *graph) {
+	// Keep the edges with an end that passes the filter. Sort them worst first, and observed before declared.
 	edges := slices.DeleteFunc(slices.Collect(maps.Values(g.edges)),
 		func(e *Edge) bool { return !g.boxes[e.From].matches && !g.boxes[e.To].matches })
 	slices.SortFunc(edges, func(a, b *Edge) int {
@@ -119,12 +120,14 @@ func (m *Map) selectFromGraph(g *graph) {
 		edgesByBox[e.From], edgesByBox[e.To] = append(edgesByBox[e.From], e), append(edgesByBox[e.To], e)
 	}
 
+	// Keep the boxes that pass the filter or are an end of such an edge, worst first.
 	boxes := slices.DeleteFunc(slices.Collect(maps.Values(g.boxes)),
 		func(b *Box) bool { return !b.matches && edgesByBox[b.ID] == nil })
 	slices.SortFunc(boxes, func(a, b *Box) int {
 		return cmp.Or(a.Outcome.compare(b.Outcome), cmp.Compare(a.rank, b.rank), cmp.Compare(a.ID, b.ID))
 	})
 
+	// Select boxes in the order of priority. Once the selection is full, further calls add nothing.
 	chosen := boxSelection{graph: g, edgesByBox: edgesByBox, boxes: map[string]*Box{}}
 	chosen.addByOutcome(Fails, boxes, edges)
 	chosen.addByOutcome(Doubtful, boxes, edges)
@@ -171,6 +174,7 @@ func (c boxSelection) addByOutcome(outcome Outcome, boxes []*Box, edges []*Edge)
 		}
 	}
 
+	// Skip edges to a selected box here, so that the many clients of one broken Service do not fill the map.
 	for _, e := range edges {
 		if e.Outcome == outcome && c.boxes[e.To] == nil {
 			c.add(e.From, e.To)

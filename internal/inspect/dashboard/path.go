@@ -83,12 +83,13 @@ func buildPath(r explain.Result, s *model.Snapshot) []Step {
 		b.addConnection(r, toProxy)
 	}
 
+	// Add a final Step with the verdict, unless the connection simply ends at its backends.
 	last := len(b.steps) - 1
 	switch {
 	case r.Verdict != explain.Delivered:
 		allExcluded := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
 		b.addStep("end", newStop(Fails, string(r.Verdict), r.Reason))
-		if allExcluded { // the connection ends before these endpoints
+		if allExcluded { // the connection reaches none of these endpoints, so draw the end before them
 			b.steps[last], b.steps[last+1] = b.steps[last+1], b.steps[last]
 		}
 	case r.Doubt != "":
@@ -137,6 +138,7 @@ func (b *pathBuilder) addGateway(r explain.Result) {
 	g := r.Gateway
 	backends := r.Backends
 	unused := r.Excluded
+	// For HTTP, r.Backends are the Gateway's proxies, and the real backends are in r.HTTP.
 	if r.HTTP != nil {
 		b.addStepByNode("proxy", endpointStops(backends, unused, plainEndpoints, r.Pinned))
 		backends = r.HTTP.Backends
@@ -197,6 +199,7 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 		}
 	}
 
+	// nodes is ordered by worst outcome. Cut it to the limit before sorting it by name.
 	step := Step{Role: role, OmittedPlaces: max(0, len(nodes)-maxPlaces)}
 	listed := nodes[:len(nodes)-step.OmittedPlaces]
 	for _, node := range slices.Sorted(slices.Values(listed)) {
@@ -204,6 +207,7 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	}
 
 	b.steps = append(b.steps, step)
+	// The next Step starts from the nodes on which the connection passes.
 	b.nodes = reached
 }
 
@@ -220,7 +224,7 @@ func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 
 	p.Hop = node != "" && p.Outcome != Excluded && b.needsHop(node)
 	switch {
-	case node == "":
+	case node == "": // the node is unknown, so there is no caption
 	case p.Outcome == Excluded || len(b.nodes) == 0:
 		p.Caption = "on " + node
 	case !p.Hop:
@@ -260,6 +264,7 @@ func (w *pathBuilder) proxyStops(r explain.Result) (stops []Stop) {
 		return []Stop{newStop(Passes, "the Ingress controller"+model.PrefixIfNotEmpty(" of class ", class))}
 	}
 
+	// Find the node of each proxy pod among the endpoints of the Services in the proxies' namespace.
 	namespace, _, _ := strings.Cut(r.HTTP.Proxies[0], "/")
 	nodeOf := map[string]string{}
 	for s := range w.snapshot.ServicesInNamespace(namespace) {
@@ -289,6 +294,7 @@ func endpointStops(
 ) (stops []Stop) {
 	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, reason string) {
 		s := newStop(outcome, pod, explain.FormatAddrPort(addr)+share, reason)
+		// An endpoint without a pod needs another title.
 		switch {
 		case pod == "" && kind == proxyEndpoints && node != "":
 			s.Title = "Ingress proxy of " + node

@@ -31,6 +31,7 @@ func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 		}
 	}
 
+	// Group the pods: 0 for ordinary pods, 1 for endpoints, 2 for kube-system and the host network.
 	var ranks [3][]Pod
 	for _, p := range pods {
 		name := p.Namespace + "/" + p.Name

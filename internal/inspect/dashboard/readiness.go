@@ -16,6 +16,8 @@ type readiness struct {
 	served, unserved []string // the ports with and without a ready endpoint
 }
 
+// serviceReadiness counts the pods of a Service, and finds the ports that have a ready endpoint. An endpoint without a
+// pod is counted by its address.
 func serviceReadiness(s *model.Service) (r readiness) {
 	readyByPod := map[string]bool{}
 	for b := range s.AllBackends() {

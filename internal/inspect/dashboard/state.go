@@ -148,6 +148,7 @@ func (s *server) buildState(f filter) State {
 // listNamespaces counts the Services and broken objects per namespace. If only is set, it skips all other namespaces.
 func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []Namespace {
 	byName := map[string]Namespace{}
+	// add counts one object. services is 1 for a Service, and 0 for any other kind.
 	add := func(name string, services int, h Health) {
 		n := byName[name]
 		if (only == "" || name == only) && (services > 0 || h.Broken) {
@@ -175,6 +176,7 @@ func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []N
 	return namespaces
 }
 
+// addServices counts the Services in the filter's namespace, and lists those that match the search text, worst first.
 func (s *server) addServices(out *State, snapshot *model.Snapshot, checked findings, f filter) {
 	var matching []*model.Service
 	health := map[*model.Service]Health{}
@@ -235,6 +237,7 @@ func addIngresses(out *State, snapshot *model.Snapshot, checked findings, f filt
 	out.Ingresses = out.Ingresses[:min(len(out.Ingresses), MaxIngresses)]
 }
 
+// addNodes lists the nodes with their components, as reported by the local status board or by a remote cluster's pods.
 func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 	byNode := map[string][]Component{}
 	if s.Board != nil {
@@ -320,6 +323,7 @@ func (c Config) describeService(svc *model.Service, conflicts []string) Service 
 		out.Frontends = append(out.Frontends, Frontend{f.Addr, f.Protocol.String(), f.Kind.String()})
 	}
 
+	// The snapshot has one backend per address and port. Merge them by address; beyond MaxBackends, only count them.
 	indexByAddr := map[netip.Addr]int{}
 	for b := range svc.AllBackends() {
 		i, listed := indexByAddr[b.Addr.Addr()]

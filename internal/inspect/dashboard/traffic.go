@@ -152,6 +152,7 @@ func (r *recorder) watchNewFlows(ctx context.Context) {
 // readTraffic lists the connections of all nodes and merges them into the links. Failures are reported in the result
 // instead of as an error, so that a missing permission is not retried every second.
 func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
+	// Take the connections that watchNewFlows has collected since the last call.
 	r.mu.Lock()
 	newFlows := r.newFlows
 	missed := r.missedEvents
@@ -165,7 +166,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		currentLinks: map[linkKey]*link{},
 		handshakes:   map[handshakeKey]bool{},
 		incomplete:   missed,
-		clients: sync.OnceValue(func() *clientIndex { // a cluster without flows needs no pods
+		clients: sync.OnceValue(func() *clientIndex { // lazy, so that pods are listed only if there are connections
 			var pods []model.Pod
 			pods, podsErr = r.Pods(ctx)
 			index := newClientIndex(r.Source.Current(), pods, r.previousClients)
@@ -195,6 +196,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		index := counter.clients()
 		result.workloads = index.workloads
 		r.previousClients = index.used
+		// The pod of a link's sample connection may be gone. If so, use another pod of its workload.
 		for _, l := range r.links {
 			l.origin = index.liveOrigin(client{workload: l.from, origin: l.origin})
 		}
@@ -223,6 +225,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	for key, l := range counter.currentLinks {
 		l.seenAt, l.deniedAt = now, now
+		// Without new denials, keep the time of the last denial and the result of the last recheck.
 		if old := r.links[key]; old != nil && l.deniedPackets <= old.deniedPackets {
 			l.deniedAt = old.deniedAt
 			l.recheckedAt = old.recheckedAt
@@ -234,7 +237,7 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	for _, old := range newestFirst {
 		expired := now.Sub(old.seenAt) >= linkTTL
 		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
-			old.count = old.unanswered
+			old.count = old.unanswered // none is open any more, but keep showing the unanswered ones as failures
 			counter.currentLinks[old.linkKey] = old
 		}
 	}
@@ -246,6 +249,7 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
 	const maxRechecks = 4
 
+	// Skip links that are not denied, were denied again in this listing, or have no pod left to explain them from.
 	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)),
 		func(l *link) bool { return l.deniedPackets == 0 || l.nowAllowed || l.deniedAt == now || l.origin == "" })
 	slices.SortFunc(due, func(a, b *link) int { return a.recheckedAt.Compare(b.recheckedAt) })
@@ -294,7 +298,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		key = c.denialTarget(f)
 		addr = f.Backend
 	} else if f.State == "syn sent" && f.Event == "" {
-		// A handshake counts as unanswered only if the previous listing had it too.
+		// A flow without an Event comes from a listing. Its handshake is unanswered if the previous listing had it too.
 		handshake := handshakeKey{f.Client, f.Frontend}
 		unanswered = c.pendingHandshakes[handshake]
 		if len(c.handshakes) < maxPending {
@@ -308,7 +312,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	fails := denied || unanswered
 	if l == nil {
 		n := len(c.currentLinks)
-		full := (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5
+		full := (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 // failing links get a fifth more room
 		if full {
 			c.incomplete = true
 			return
@@ -333,7 +337,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	case unanswered:
 		l.count++
 		l.unanswered++
-	case f.Event == "":
+	case f.Event == "": // a connection from the watch only creates the link; it may be closed by now
 		l.count++
 	}
 }
