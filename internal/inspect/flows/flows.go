@@ -133,12 +133,14 @@ func NewIndex(s *model.Snapshot, only model.ServiceName, nodeLocal map[model.Ser
 func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool) {
 	f, ok := x.frontends[frontendKey{entry.To, entry.Protocol}]
 	if !ok && slices.Contains(n.Addrs, entry.To.Addr()) {
+		// The destination is an address of the node, so it may be a NodePort. Those are indexed under 0.0.0.0 or ::.
 		wildcard := netip.IPv4Unspecified()
 		if entry.To.Addr().Is6() {
 			wildcard = netip.IPv6Unspecified()
 		}
 		f, ok = x.frontends[frontendKey{netip.AddrPortFrom(wildcard, entry.To.Port()), entry.Protocol}]
-		ok = ok && !f.service.IsNodePortShadowed(entry.To, entry.Protocol) // the index may lack the other Service
+		// Another Service's frontend may take precedence at this address, even if that Service is not indexed.
+		ok = ok && !f.service.IsNodePortShadowed(entry.To, entry.Protocol)
 	}
 
 	if !ok || (entry.State == Ended && entry.Service != f.service.Name) {
@@ -158,6 +160,7 @@ func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool)
 	}
 
 	flow.ClientPod = x.pods[entry.Client.Addr()]
+	// If the replies come from the original destination, the connection was not translated and has no backend.
 	switch {
 	case entry.Backend == entry.To && x.nodeLocal[f.service.Name]:
 		flow.Reason = n.Name + " itself answers"
@@ -239,6 +242,7 @@ func chooseBackends(f frontend, n *model.Node, scope model.Scope) *backendChoice
 	}
 
 	for _, l := range sel.Excluded {
+		// A duplicate has the address of another backend, so it says nothing about that address.
 		if l.Reason != model.Duplicate {
 			c.excluded[l.Backend.Addr] = l.Reason
 		}
