@@ -45,6 +45,7 @@ func (p *printer) listDenials() (denials []netpol.Denial, missed []string) {
 	return denials, slices.DeleteFunc(missed, isOtherNode)
 }
 
+// printDenials writes the denials, then a notice for each node in missed. It stops at the first write error.
 func (p *printer) printDenials(event string, denials []netpol.Denial, missed []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,14 +80,17 @@ func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 			packetsBefore[keyOf(d)] = d.Packets
 		}
 
+		// Report a node as missed when its list becomes incomplete, not at every poll.
 		wasIncomplete := incomplete
 		denials, incomplete = p.listDenials()
 		missed := slices.DeleteFunc(slices.Clone(incomplete), func(node string) bool {
 			return slices.Contains(wasIncomplete, node)
 		})
+
 		changed := slices.DeleteFunc(slices.Clone(denials), func(d netpol.Denial) bool {
 			return packetsBefore[keyOf(d)] == d.Packets
 		})
+		// Denials beyond the limit are not printed, so report their nodes as missed too.
 		for _, d := range changed[min(len(changed), maxDenialsPerPoll):] {
 			missed = append(missed, d.Node)
 		}

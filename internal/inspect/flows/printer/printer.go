@@ -167,6 +167,7 @@ func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry
 		return nil
 	}
 
+	// When listing (event is empty), ask whether minato is about to close a connection that is still open.
 	if entry.State != flows.Ended && !entry.Closed && event == "" {
 		entry.Ending = node.Ending(flow.Connection)
 	}
