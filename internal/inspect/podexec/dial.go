@@ -29,10 +29,11 @@ type processError string
 
 func (e processError) Error() string { return string(e) }
 
-// startProcess starts streaming with e and waits for the process to write the greeting want.
+// startProcess starts the process with e, waits until it writes the greeting want, and returns a connection to its
+// stdin and stdout. The process keeps running after ctx is canceled.
 func startProcess(ctx context.Context, e remotecommand.Executor, want string) (net.Conn, error) {
 	local, remote := net.Pipe()
-	// client-go would log each stream that is closed early.
+	// Use a silent logger, because client-go would log each stream that is closed early.
 	streamCtx, stop := context.WithCancel(klog.NewContext(context.Background(), klog.Logger{}))
 	conn := processConn{local, stop}
 
@@ -48,6 +49,7 @@ func startProcess(ctx context.Context, e remotecommand.Executor, want string) (n
 		remote.Close()
 	}()
 
+	// If ctx is canceled during the read, closing the connection interrupts it.
 	stopCloseOnCancel := context.AfterFunc(ctx, func() { conn.Close() })
 	greeting := make([]byte, len(want))
 	_, err := io.ReadFull(conn, greeting)
@@ -62,6 +64,8 @@ func startProcess(ctx context.Context, e remotecommand.Executor, want string) (n
 	if err == nil {
 		return nil, processError(fmt.Sprintf("the pod greets with %q, which this program does not know; update it", greeting))
 	}
+
+	// The read failed because the stream has ended, so the goroutine above has the real error.
 	if err := <-done; err != nil {
 		return nil, err
 	}

@@ -48,9 +48,10 @@ func (c Command) Output(ctx context.Context, stdin []byte, limit int) (output st
 	return output, err
 }
 
-// withExecutor calls run with a WebSocket executor, and falls back to SPDY if the command could not be started. Some
-// proxies in front of the API server pass only WebSockets. But old API servers do not support WebSockets, and
-// WebSockets need the RBAC verb get.
+// withExecutor calls run with a WebSocket executor. If the command could not be started, it calls run again with SPDY.
+//
+// Both are needed: some proxies in front of the API server pass only WebSockets, whereas old API servers lack them.
+// WebSockets also need the RBAC verb get.
 func (c Command) withExecutor(ctx context.Context, stdin bool, run func(remotecommand.Executor) error) error {
 	url := c.API.CoreV1().RESTClient().Post().Namespace(c.Namespace).Resource("pods").Name(c.Pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{
