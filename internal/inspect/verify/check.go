@@ -28,7 +28,8 @@ type expectation struct {
 	failures           []Outcome // if set, expect one of these failures instead of an answer
 	source             sourceRule
 	inconclusiveReason string // if set, any result is acceptable, for this reason
-	// baseline is the same connection without a Service. If it fails or is translated too, the proxy is not to blame.
+	// baseline is the same connection without a Service. If the baseline also fails, or its source is also changed by NAT,
+	// the Service proxy is not to blame.
 	baseline *check
 	// syntheticAddr is true for a made-up address, to which a node without a default route has no route.
 	syntheticAddr bool
@@ -98,6 +99,7 @@ func (c *check) buildResult() Result {
 // evaluate compares the latest attempt with the expectation, and returns a verdict and its reason.
 func (c *check) evaluate() (Verdict, string) {
 	lost := c.Outcome == TimedOut || c.Outcome == Refused || c.Outcome == Unreachable
+	// The same connection without a Service has failed too, and a firewall may explain that.
 	baselineBlocked := c.baseline != nil && c.baseline.inconclusiveReason != "" && c.baseline.Outcome != Answered
 
 	switch {
@@ -129,8 +131,11 @@ func (c *check) evaluateSource() (Verdict, string) {
 	case c.source == sourceRuleMasqueraded && c.Source == SourceClient:
 		return Failed, "the backend saw the client's address; expected that of a node"
 	case c.source != sourceRulePreserved || c.Source == SourceClient:
-	case c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress: // NAT on the path, unrelated to the Service
+		// The source need not be preserved, or it was.
+	case c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress:
+		// The backend sees the same source without a Service, so the NAT is not the Service proxy's.
 	case c.pod == "" && c.Source == SourceOther && (c.baseline == nil || c.baseline.Outcome != Answered):
+		// The client is outside the cluster, and there is no baseline to rule out NAT by a router.
 		return Inconclusive, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
 	default:
 		return Failed, "the backend saw " + c.SourceAddress + "; expected the client's address"
@@ -138,8 +143,8 @@ func (c *check) evaluateSource() (Verdict, string) {
 	return Passed, ""
 }
 
-// splitByPhase separates the checks that must run first from the rest. Once those pass, the proxies are known to have
-// programmed all Services and endpoints.
+// splitByPhase separates the checks that must run first: the baselines, and those that expect a backend to answer. Once
+// these pass, the proxies are known to have programmed all Services and endpoints.
 func splitByPhase(checks []*check) (first, later []*check) {
 	for _, c := range checks {
 		needsAnswer := c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.inconclusiveReason == ""
@@ -179,6 +184,7 @@ func (r *runner) runUntilSettled(ctx context.Context, checks []*check) {
 	logged := false
 	for len(pending) > 0 {
 		r.runOnce(ctx, pending)
+		// Look at all checks again, because a verdict can change with the result of its baseline.
 		pending = slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !r.shouldRetry(c) })
 		if len(pending) == 0 {
 			return

@@ -61,7 +61,7 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		options.Continue = list.Continue
 		for _, n := range list.Items {
 			switch {
-			case len(chosen) == 2 || unusableReason(&n) != "" || slices.Contains(names, n.Name):
+			case len(chosen) == 2 || unusableReason(&n) != "" || slices.Contains(names, n.Name): // skip the node
 			case n.Spec.Unschedulable || len(n.Spec.Taints) > 0:
 				tainted = append(tainted, n)
 			default:
@@ -74,6 +74,7 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		}
 	}
 
+	// If there are too few untainted nodes, fill up with tainted ones.
 	needed := max(2-len(chosen), 0)
 	chosen = append(chosen, tainted[:min(len(tainted), needed)]...)
 	if len(chosen) == 0 {
@@ -124,7 +125,8 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 		case !pod.HostNetwork, given != "" && pod.Containers[0].Image != given:
 			return true
 		case given != "" && (d.Namespace == metav1.NamespaceSystem || d.Namespace == kube.InstallNamespace):
-			return false // stopped agents still have the pull Secrets
+			// The user has named this image. Keep the DaemonSet even if it is stopped, because it has the pull Secrets.
+			return false
 		}
 		admitted, listErr := kube.HasHostNetworkPod(ctx, api, d.Namespace)
 		err = cmp.Or(err, listErr)
@@ -235,6 +237,7 @@ func (p *proxySettings) mergeAgentSettings(ctx context.Context, api kubernetes.I
 	// kube-proxy may still run beside the agent, so either of them may masquerade.
 	p.MasqueradeAll = p.MasqueradeAll || agent.MasqueradeAll
 
+	// Splitting at brackets, quotes, commas and spaces handles both a JSON list and a string.
 	isSeparator := func(r rune) bool { return strings.ContainsRune(`[]", `, r) }
 	if ranges := strings.FieldsFunc(string(agent.NodePortAddresses), isSeparator); len(ranges) > 0 {
 		p.NodePortAddresses = ranges

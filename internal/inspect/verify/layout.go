@@ -21,7 +21,7 @@ type layout struct {
 	balancersRequired  bool              // a load balancer without an address is a failure
 	ingressClass       string
 	ingressAddresses   []string
-	podsJustChecked    bool // waitForPods has just run at startup, so Probe can skip it
+	podsJustChecked    bool // waitForPods has just run at startup, so Probe need not call it again
 }
 
 // testNode is a node under test and its three probe pods. Each pod is the only endpoint of some Services.
@@ -77,7 +77,8 @@ func (l *layout) nodeNames() (names []string) {
 	return names
 }
 
-// selfAndNext returns the nodes whose endpoints node probes: node itself and the next node, if there is another.
+// selfAndNext returns node and the next node in the ring, or only node if there is no other. A client on node probes
+// the endpoints on these nodes.
 func (l *layout) selfAndNext(node *testNode) []*testNode {
 	return slices.Compact([]*testNode{node, l.nodes[(node.index+1)%len(l.nodes)]})
 }

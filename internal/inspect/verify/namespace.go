@@ -47,7 +47,7 @@ func newNamespace(api kubernetes.Interface, logf func(string, ...any)) *namespac
 
 // create creates the namespace and its Lease. In the background, it renews the Lease and cleans up after killed runs.
 func (n *namespace) create(ctx context.Context) error {
-	// If Ctrl-C canceled the request, the namespace could be created after the attempt to delete it.
+	// Do not let Ctrl-C cancel the request: the API server could still create the namespace after the cleanup has run.
 	background := context.WithoutCancel(ctx)
 	object := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name:   n.name,
@@ -55,6 +55,7 @@ func (n *namespace) create(ctx context.Context) error {
 	}}
 
 	_, err := n.api.CoreV1().Namespaces().Create(background, object, metav1.CreateOptions{})
+	// The cluster may forbid the privileged label. Without it, only the hostNetwork probes may be lost.
 	if isRejected(err) {
 		delete(object.Labels, podSecurityLabel)
 		_, err = n.api.CoreV1().Namespaces().Create(background, object, metav1.CreateOptions{})
@@ -95,6 +96,7 @@ func (n *namespace) deleteAbandoned(ctx context.Context) (deleted []string) {
 		return nil // best effort; the next run tries again
 	}
 
+	// A live run keeps renewing its Lease. So record each Lease's version, wait, and delete where it has not changed.
 	versions := map[string]string{}
 	for _, other := range list.Items {
 		if other.Name != n.name && other.DeletionTimestamp == nil && strings.HasPrefix(other.Name, resourceName+"-") {
@@ -150,7 +152,8 @@ func (n *namespace) deleteAndWait(ctx context.Context) error {
 		n.stop()
 		n.stop = nil
 	}()
-	defer context.AfterFunc(ctx, n.stop)() // after Ctrl-C, do not wait for deleteAbandoned
+	// n.stop ends deleteAbandoned, whose result is awaited below. Call it on Ctrl-C, and when deleteTimeout expires.
+	defer context.AfterFunc(ctx, n.stop)()
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
 	defer cancel()

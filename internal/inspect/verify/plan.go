@@ -29,7 +29,8 @@ const (
 
 const (
 	tcp, udp = "tcp", "udp"
-	// manyConnections is enough connections that a fair choice between two backends misses one only once in 2^31 runs.
+	// manyConnections is how many connections a probe opens to reach both of two backends. With a fair choice, it misses
+	// one of them only once in 2^31 runs.
 	manyConnections   = 32
 	maxSecondaryAddrs = 8 // per node, how many non-primary addresses get a NodePort probe
 )

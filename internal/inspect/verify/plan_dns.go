@@ -28,7 +28,7 @@ func (p *insidePlanner) addDNSChecks() {
 	for _, pod := range p.sharedPods() {
 		if a := p.family.firstAddr(p.sharedEndpoints()[pod]); a.IsValid() {
 			endpoints = append(endpoints, a.String())
-			if len(endpoints) == 1 {
+			if len(endpoints) == 1 { // one pod's name is enough
 				p.addDNSQuery("name of a pod", udp, p.fullName(pod+"."+headlessService)+".", recordType, a.String())
 			}
 		}
@@ -41,12 +41,13 @@ func (p *insidePlanner) addDNSChecks() {
 		p.addDNSQuery("PTR", udp, reverse, dns.TypePTR, name)
 	}
 
-	// Use another namespace: for a name in the pod's own, CoreDNS's autopath would query the upstreams, which may have a
-	// wildcard record.
+	// Query a name in another namespace. For a name in the pod's own namespace, CoreDNS's autopath would ask the upstream
+	// servers, which may have a wildcard record.
 	unknown := "unknown.minato-verify.default.svc." + p.domain + "."
 	p.addDNSQuery("unknown name", udp, unknown, recordType, dns.RcodeToString[dns.RcodeNameError])
 }
 
+// addDNSQuery adds a probe that expects exactly the values in want. It fails at once if pods have no cluster DNS.
 func (p *insidePlanner) addDNSQuery(what, network, name string, recordType uint16, want ...string) {
 	if network == tcp {
 		what += ", TCP"

@@ -50,6 +50,7 @@ type insidePlanner struct {
 	isPod bool
 }
 
+// planChecks plans all probes of the client. The baselines come first, because later probes refer to them.
 func (p *insidePlanner) planChecks() []*check {
 	for _, endpointNode := range p.selfAndNext(p.home) {
 		podTarget := p.addrTarget(endpointNode.backendIPs, podPort, "the pod")
@@ -77,8 +78,9 @@ func (p *insidePlanner) planChecks() []*check {
 		p.addHealthChecks(p.home, homeAddrs)
 	}
 
-	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: p.expectPolicyLocal(p.home,
-		p.balancerNode()).inconclusiveReason})
+	// From inside the cluster, any source address is accepted for the real load balancer with policy Local.
+	local := p.expectPolicyLocal(p.home, p.balancerNode())
+	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: local.inconclusiveReason})
 	p.addDNSChecks()
 	return p.checks
 }
@@ -101,6 +103,8 @@ func (p *insidePlanner) masqueradedSourceRule() sourceRule {
 	return sourceRuleAny
 }
 
+// addClusterIPChecks adds the probes of the ClusterIPs whose endpoint is on endpointNode. toPod and toHost are the
+// baselines: direct connections to that node's backend pod and hostNetwork pod.
 func (p *insidePlanner) addClusterIPChecks(endpointNode *testNode, toPod, toHost *check) {
 	e := expectAnswerFrom(endpointNode, backendPod, p.preservedSourceRule())
 	e.baseline = toPod
@@ -113,6 +117,7 @@ func (p *insidePlanner) addClusterIPChecks(endpointNode *testNode, toPod, toHost
 			p.clusterIP(endpointNode.objectName(clusterService)), e)
 	}
 
+	// With internalTrafficPolicy Local, an endpoint on another node must not be reached.
 	if endpointNode != p.home {
 		e.failures = expectDropped().failures
 	}
@@ -125,6 +130,7 @@ func (p *insidePlanner) addClusterIPChecks(endpointNode *testNode, toPod, toHost
 		p.requireHostEndpoint(endpointNode, p.clusterIP(endpointNode.objectName(hostService))), e)
 }
 
+// addSharedClusterIPChecks adds the probes of hairpinning, balancing, session affinity and a Service without endpoints.
 func (p *insidePlanner) addSharedClusterIPChecks() {
 	if p.isPod {
 		for _, network := range []string{tcp, udp} {
@@ -175,7 +181,7 @@ func (p *insidePlanner) expectPolicyLocal(node, endpointNode *testNode) expectat
 	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindNetwork, "pod on "+endpointNode.name)}
 	switch {
 	case node != p.home && node == endpointNode:
-		return expectation{}
+		return expectation{} // another node that has the endpoint must answer, with any source address
 	case node != p.home && p.isPod:
 		return expectation{inconclusiveReason: "depends on whether the pod network masquerades connections to nodes"}
 	case node != p.home:

@@ -28,8 +28,8 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	for _, f := range l.ipFamilies() {
 		for _, node := range l.nodes {
 			for _, a := range l.nodePortAddrs(node, f) {
-				// An address counts as reachable once it has answered, so that a later outage is reported as a failure rather than
-				// skipped.
+				// With a custom dialer, every address must be reachable. Other addresses are probed until they have answered once,
+				// so that a later outage is reported as a failure rather than skipped.
 				s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil
 				if !s.reached[a] {
 					p := planner{layout: l, family: f}
@@ -76,6 +76,7 @@ func planOutside(l *layout, access outsideAccess) (checks []*check) {
 
 	for _, f := range l.ipFamilies() {
 		p := planner{layout: l, family: f, from: fromOutside}
+		// Add the baselines of all reachable nodes first, because each node's checks also use the next node's baseline.
 		addrsByNode := map[*testNode][]netip.Addr{}
 		for _, node := range l.nodes {
 			addrs := slices.DeleteFunc(l.nodePortAddrs(node, f), func(a netip.Addr) bool { return !access.reachable[a] })
@@ -124,6 +125,8 @@ func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
 
 	p.addEmptyNodePortCheck(node, addrs)
 	p.addHealthChecks(node, addrs)
+
+	// The extra addresses from the Config must answer. The node's other secondary addresses may or may not.
 	for _, a := range node.extraAddrs {
 		if familyOf(a) == p.family {
 			p.addSecondaryAddrCheck(node, a, "")

@@ -139,6 +139,7 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 			return err
 		}
 		if waiting == nil {
+			// The pods are ready. Reading their networks uses exec, which gets only three attempts during startup.
 			waiting = s.readNetworks(ctx)
 			networkReads++
 		}
@@ -154,7 +155,7 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 }
 
 // readPods reads the pods' IPs into the layout. waiting describes a temporary condition, such as a pod that is not
-// ready yet. err means that further waiting is pointless.
+// ready yet. err means that further waiting is pointless. waited is how long the caller has waited so far.
 func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Duration) (waiting, err error) {
 	starting := phase == duringStartup
 	l := &s.layout
@@ -193,6 +194,7 @@ func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Dura
 				continue
 			}
 
+			// A stuck pod is fatal during startup. Later its node may be restarting, so only a failed pod is fatal.
 			why := stuckReason(pod)
 			if why == "" && starting && waited > warningGracePeriod {
 				why = s.lastWarning(ctx, pod)

@@ -37,7 +37,8 @@ type addrAllocator struct {
 	taken []netip.Addr // node addresses; some labs use the documentation ranges
 }
 
-// allocate returns the next free address of each family.
+// allocate returns the next free address of each family, from 203.0.113.0/24 and 2001:db8:6d69:6e61::/64. Both
+// addresses end in the same byte, which wraps around.
 func (a *addrAllocator) allocate(families []corev1.IPFamily) (addrs []string) {
 	for {
 		a.next++
@@ -85,7 +86,7 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	headless := newService(headlessService, corev1.ServiceTypeClusterIP, port, shared)
 	headless.Spec.ClusterIP = corev1.ClusterIPNone
 	hostPort := newService(hostPortService, corev1.ServiceTypeNodePort, port, nil)
-	hostPort.Spec.Ports = hostPort.Spec.Ports[1:]
+	hostPort.Spec.Ports = hostPort.Spec.Ports[1:] // UDP only, which leaves the TCP port to the hostNetwork pods
 	if err := s.createEachService(ctx, spread, affinity, headless, hostPort, empty); err != nil {
 		return err
 	}
@@ -110,6 +111,7 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	return s.createIngress(ctx, port)
 }
 
+// createNodeServices creates the Services whose only endpoint is one of the node's pods.
 func (s *Session) createNodeServices(ctx context.Context, node *testNode, port int32, allocator *addrAllocator) error {
 	l := &s.layout
 	backend := podSelector(node.objectName(backendPod))
@@ -123,7 +125,7 @@ func (s *Session) createNodeServices(ctx context.Context, node *testNode, port i
 		podSelector(node.objectName(clientPod)))
 	host := newService(node.objectName(hostService), corev1.ServiceTypeNodePort, port,
 		podSelector(node.objectName(hostPod)))
-	host.Spec.Ports = host.Spec.Ports[:1]
+	host.Spec.Ports = host.Spec.Ports[:1] // TCP only
 	host.Spec.Ports[0].TargetPort = intstr.FromInt32(l.hostPort())
 	if err := s.createEachService(ctx, internal, external, self, host); err != nil {
 		return err
@@ -161,7 +163,7 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 		created.Status.LoadBalancer.Ingress = append(created.Status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a})
 	}
 
-	created.ResourceVersion = ""
+	created.ResourceVersion = "" // update even if a controller has changed the Service in the meantime
 	created, err = api.UpdateStatus(ctx, created, metav1.UpdateOptions{})
 	switch {
 	case err == nil:
@@ -219,8 +221,8 @@ func (s *Session) createEachService(ctx context.Context, services ...*corev1.Ser
 	return nil
 }
 
-// hostPort returns the port on which the hostNetwork pods listen. If the cluster forbids NodePorts, any port in the
-// node port range is free.
+// hostPort returns the port on which the hostNetwork pods listen: the node port that hostPortService has reserved. If
+// the cluster forbids NodePorts, the whole range is free, and the port is derived from the Service's random port.
 func (l *layout) hostPort() int32 {
 	port := l.services[hostPortService].Spec.Ports[0]
 	return cmp.Or(port.NodePort, 31000+port.Port%1000)
@@ -339,8 +341,8 @@ func (s *Session) awaitAddresses(ctx context.Context) error {
 	}
 }
 
-// readAddresses reads the status addresses of the real load balancers and the Ingress, and reports whether each has
-// been assigned.
+// readAddresses reads the status addresses of the real load balancers and the Ingress into the layout, and reports
+// whether they have been assigned. An object that was not created counts as assigned.
 func (s *Session) readAddresses(ctx context.Context) (balancersAssigned, ingressAssigned bool, err error) {
 	l := &s.layout
 	balancersAssigned = true

@@ -133,7 +133,7 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 		return r, ctx.Err()
 	}
 
-	// Just after a node has restarted, the API still has the old addresses of its pods.
+	// Just after a node has restarted, the API still has the old IPs of its pods. If they have changed, probe again.
 	waiting, err := s.readPods(ctx, afterStartup, 0)
 	if waiting == nil && err == nil && s.layout.podAddressFingerprint() != before {
 		s.logf("pods have got new addresses; probing again")
@@ -157,7 +157,7 @@ func (s *Session) probeOnce(ctx context.Context) Report {
 	run.runUntilSettled(ctx, first)
 
 	outside := planOutside(&s.layout, s.findOutsideAccess(ctx))
-	if len(outside) > 1 {
+	if len(outside) > 1 { // a single check only says that the probes are skipped
 		s.logf("running %s from outside", plural.Count(len(outside), "probe"))
 	}
 	run.runUntilSettled(ctx, append(later, outside...))

@@ -97,6 +97,7 @@ func (r Report) writeSkipped(b *strings.Builder) {
 		first := skipped[0]
 		before := len(skipped)
 		more := ""
+		// Remove all results with this reason, and count those besides the first.
 		skipped = slices.DeleteFunc(skipped, func(p Result) bool { return p.Reason == first.Reason })
 		if n := before - len(skipped) - 1; n > 0 {
 			more = fmt.Sprintf(", and %d more", n)
