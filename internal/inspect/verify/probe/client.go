@@ -118,7 +118,7 @@ func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, 
 		return "", err
 	}
 	defer c.Close()
-	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
+	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })() // interrupt I/O when ctx ends
 
 	if local, err := netip.ParseAddrPort(c.LocalAddr().String()); err == nil {
 		o.Local = local.Addr().Unmap()
@@ -138,6 +138,7 @@ func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, 
 		return "", err
 	}
 
+	// Return the HTTP status if the probe asks for it, or if the reply does not come from a probe server.
 	var id identity
 	if p.Kind == KindStatus || status != http.StatusOK || json.Unmarshal(body, &id) != nil || id.Pod == "" {
 		return StatusAnswer(status), nil

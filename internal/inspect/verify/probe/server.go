@@ -95,6 +95,7 @@ func serveUDP(ctx context.Context, c *net.UDPConn, pod string) error {
 		}
 
 		answer, err := json.Marshal(identity{Pod: pod, Source: peer.Addr().Unmap()})
+		// Never reply with more bytes than the query had, so that the server cannot amplify traffic.
 		if err == nil && len(answer) <= n && bytes.HasPrefix(query[:n], []byte(greeting)) {
 			_, _ = c.WriteToUDPAddrPort(answer, peer) // the client reports a lost answer
 		}
