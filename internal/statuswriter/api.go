@@ -39,8 +39,8 @@ type API struct {
 
 // StartEventRecorder returns a recorder that sends Events to the API server until stop is called.
 func StartEventRecorder(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
-	// To count repeats, client-go caches 4,096 Events forever by default, and each one pins heap pages. minato does not
-	// repeat the Event for a lasting problem, so a small cache is enough.
+	// To count repeats, client-go keeps 4,096 Events forever by default, and each one keeps heap memory from being freed.
+	// minato does not repeat the Event for a lasting problem, so a small cache is enough.
 	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{LRUCacheSize: 32}))
 	b.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	return b.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "minato"}), b.Shutdown
@@ -57,7 +57,7 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 	defer cancel()
 
 	timer := time.NewTimer(0)
-	timer.Stop()
+	timer.Stop() // armed only when reconcile asks for a delay
 	defer timer.Stop()
 
 	var lastGood *model.Snapshot // the last snapshot that was reconciled without a panic
@@ -97,7 +97,8 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 	}
 }
 
-// newRecorder returns an Event recorder for the problems that one writer finds. onDue may be nil.
+// newRecorder returns an Event recorder for the problems that one writer finds. onDue, if not nil, is called for each
+// problem that has outlasted its delay.
 func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events.Recorder {
 	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnPersistentProblem: onDue})
 }

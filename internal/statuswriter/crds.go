@@ -34,8 +34,8 @@ func (a API) CreateCRDs(ctx context.Context, manifest string) {
 	}
 }
 
-// createCRD creates a CRD unless it exists. It uses server-side apply, because RBAC can restrict that to resource
-// names, but not a plain create.
+// createCRD creates a CRD unless it exists. It uses server-side apply, because RBAC can limit a patch to specific
+// resource names, but cannot limit a plain create request.
 func (a API) createCRD(ctx context.Context, document string) error {
 	var crd unstructured.Unstructured
 	if err := yaml.Unmarshal([]byte(document), &crd); err != nil {

@@ -15,7 +15,7 @@ import (
 type DNSConfigWriter struct {
 	API
 	Check    func(*model.DNSConfig) []model.DNSProblem
-	InDNSPod bool // running in a DNS pod: record nothing while agents serve the cluster's DNS
+	InDNSPod bool // the writer runs in a DNS pod, and records nothing while agents serve the cluster's DNS
 }
 
 // Run records Events until ctx is canceled. It always returns nil.

@@ -12,8 +12,8 @@ import (
 	"minato/internal/model"
 )
 
-// EnsureDNSPodLabel adds the label that the cluster's DNS Service selects to a DNS pod, unless another DNS server's pod
-// has it. The migration puts this label into the pod template, but applying the chart can remove it again.
+// EnsureDNSPodLabel labels a minato DNS pod so that the cluster's DNS Service selects it. It does nothing if another
+// DNS server is in use. The migration puts the label into the pod template, but applying the chart can remove it again.
 //
 // If it returns an error, the pod must not become ready. Otherwise a rollout would replace pods that receive queries
 // with pods that do not.

@@ -26,8 +26,8 @@ func IsServedByAgents(svc *model.Service) bool {
 	return selectsLabel(svc, agentLabel) && svc.HasReadyBackend()
 }
 
-// DNSOutageWriter records an Event on each DNS Service that does not reach a DNS server. It is used when the agents run
-// the dns component: they have neither the label nor the port of CoreDNS, which other tools assume. Only the leader
+// DNSOutageWriter records an Event on each DNS Service that does not reach a DNS server. That can happen when the
+// agents serve DNS, because other tools assume CoreDNS's label and port, and the agents have neither. Only the leader
 // runs it.
 type DNSOutageWriter struct {
 	API
@@ -79,6 +79,7 @@ func (w DNSOutageWriter) describeOutage(svc *model.Service) string {
 			model.DNSSelector, cause, advice)
 	}
 
+	// The Service may select the agents, but send port 53 to the wrong target port.
 	for b := range svc.AllBackends() {
 		port := slices.IndexFunc(svc.Ports, func(p model.Port) bool { return p.Name == b.PortName && isDNS(p) })
 		if port >= 0 && b.Addr.Port() != w.Port && selectsLabel(svc, agentLabel) {

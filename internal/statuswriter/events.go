@@ -25,6 +25,7 @@ func (w *AddressWriter) reportStandby(s *model.Snapshot) {
 	if l == nil {
 		return
 	}
+	// If the configuration has changed, forget the last snapshot, so that the diff below lists every Service.
 	if w.standbySnapshot != nil && w.standbySnapshot.LoadBalancing != l {
 		w.standbySnapshot = nil
 	}
@@ -80,6 +81,7 @@ func (w *AddressWriter) recordConfigEvents(
 		}
 	}
 
+	// Record the problems. Objects whose problems are all gone get a Normal Event that says so.
 	const reason, text = "ConfigLoaded", "The configuration is in force"
 	resolved := w.problems.Replace("configuration", 0, problems)
 	for _, o := range resolved {

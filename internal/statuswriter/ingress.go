@@ -172,6 +172,7 @@ func (w *IngressWriter) reconcile(
 		return 0, errors.Join(errs...) // only endpoints have changed
 	}
 
+	// Remember the state only if all writes succeed and no address is awaited. Otherwise the next call writes again.
 	w.writtenState = ingressState{}
 	err = w.writeStatuses(ctx, s, locations)
 	if err == nil && wait == 0 {
@@ -219,7 +220,7 @@ func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxyNode) (loc 
 }
 
 // writeStatuses updates the status of each Ingress from locations, which is keyed by dedicated class ("" for the shared
-// address).
+// address). It remembers each status, so that it can clear it when minato stops serving the Ingress.
 func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, locations map[string]location) error {
 	var errs []error
 	assigned := map[model.IngressName]ingressStatus{}
@@ -236,7 +237,7 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, lo
 			if !current.equal(previous) {
 				continue
 			}
-		case !want.isEmpty():
+		case !want.isEmpty(): // --publish-status-address takes precedence
 			assigned[ing.Name] = want
 		case locations[ing.DedicatedClass].keepStatus:
 			assigned[ing.Name] = current
@@ -282,8 +283,10 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 }
 
 // sharedAddrs returns the load balancer addresses of the proxy Service. If there are none, it falls back to the
-// addresses of the nodes whose proxies use the default ports. Before that it returns a time to wait for the load
-// balancer, so that the status does not change twice.
+// addresses of the nodes whose proxies use the default ports.
+//
+// The load balancer gets ReportDelay before that fallback, so that the status does not change twice. wait is the time
+// that is left.
 func (w *IngressWriter) sharedAddrs(s *model.Snapshot, nodes []proxyNode) (addrs []netip.Addr, wait time.Duration) {
 	if w.plan.Empty() {
 		w.hasIngressesSince = time.Time{}

@@ -10,11 +10,11 @@ import (
 	"minato/internal/model"
 )
 
-// location is the status for all Ingresses that share one address.
+// location is the address that a group of Ingresses shares, in the form of their status.
 type location struct {
 	status          ingressStatus
-	keepStatus      bool   // leave their current status unchanged
-	noAddressReason string // why they have no address, if that is a problem
+	keepStatus      bool   // leave the current status of the Ingresses unchanged
+	noAddressReason string // why the Ingresses have no address, if that is a problem
 }
 
 // locateClass returns the location of a class with a dedicated address. It never falls back to node addresses. wait is
@@ -34,6 +34,8 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc locati
 		delete(w.noAddressSince, class)
 		return loc, 0
 	}
+
+	// The class has no address. Give its Service ReportDelay to get one before reporting that.
 	if w.noAddressSince[class].IsZero() {
 		w.noAddressSince[class] = time.Now()
 	}
@@ -49,8 +51,8 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc locati
 	return loc, 0
 }
 
-// withoutStranded returns addrs without the load balancer addresses of svc that are in a network that the nodes have
-// left.
+// withoutStranded returns addrs without the stranded load balancer addresses of svc. An address is stranded if the
+// nodes have moved out of its network.
 func (w *IngressWriter) withoutStranded(s *model.Snapshot, addrs []netip.Addr, svc *model.Service) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, w.cfg.FormerNetworks, a)

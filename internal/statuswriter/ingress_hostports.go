@@ -59,7 +59,7 @@ func hostPorts(pod *corev1.Pod) (ports []corev1.ContainerPort) {
 
 	for i, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		if i >= len(pod.Spec.Containers) && c.RestartPolicy == nil {
-			continue // not a sidecar
+			continue // an init container without a restart policy is not a sidecar
 		}
 		for _, p := range c.Ports {
 			if p.HostPort != 0 && p.Protocol == corev1.ProtocolTCP {
@@ -87,6 +87,7 @@ func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConfl
 	for _, o := range pods {
 		pod := o.(*corev1.Pod)
 		for _, p := range hostPorts(pod) {
+			// A hostPort without a specific hostIP applies to all addresses of the node.
 			hostIP, err := netip.ParseAddr(p.HostIP)
 			onNodeAddr := err != nil || hostIP.IsUnspecified() || slices.Contains(node.Addrs, hostIP)
 			isProxyPort := p.HostPort == int32(node.ports.HTTP) || p.HostPort == int32(node.ports.HTTPS)
@@ -119,17 +120,17 @@ func (w *IngressWriter) excludeConflictingNodes(nodes []proxyNode) []proxyNode {
 		conflicts = append(conflicts, ports...)
 	}
 
-	consequence := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
+	effect := "no other node is free, so only the load balancer address serves Ingresses, and not for pods of other nodes"
 	if slices.ContainsFunc(nodes, func(n proxyNode) bool { return !n.hasPortConflict }) {
 		nodes = slices.DeleteFunc(nodes, func(n proxyNode) bool { return n.hasPortConflict })
-		consequence = "the node serves no Ingresses while the pod exists"
+		effect = "the node serves no Ingresses while the pod exists"
 	}
 
 	problems := events.ProblemsByObject{}
 	for _, p := range conflicts {
 		problems.Add(p.pod, "HostPortConflict", fmt.Sprintf(
 			"pod %s has hostPort %d of %s, which the Ingress proxy needs: %s; choose another hostPort",
-			p.pod.Name, p.port, p.node, consequence))
+			p.pod.Name, p.port, p.node, effect))
 	}
 
 	w.problems.Replace("host ports", 0, problems)

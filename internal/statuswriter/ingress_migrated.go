@@ -52,7 +52,7 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 
 		var errs []error
 		for name := range migrated {
-			// Check the namespace, because any user can create such a slice in their own one.
+			// Accept only Services in ingress-nginx's namespace, because any user can create such a slice in their own.
 			inNamespace := func(c *model.ProxyConfig) bool { return c.PublishService().Namespace == name.Namespace }
 			if slices.ContainsFunc(s.TakenOverConfigs, inNamespace) {
 				errs = append(errs, w.syncEndpoints(ctx, s.Service(name), s.Service(w.ProxyService)))
@@ -92,7 +92,8 @@ func (w MigratedServiceWriter) syncEndpoints(ctx context.Context, migrated, prox
 			continue
 		}
 
-		// A rollback reclaims a slice by changing its label. The "test" operation keeps a late write from undoing that.
+		// A rollback reclaims a slice by changing its label. The "test" operation keeps a late write from undoing that. In a
+		// JSON patch path, "~1" stands for a slash.
 		label := "/metadata/labels/" + strings.ReplaceAll(discoveryv1.LabelManagedBy, "/", "~1")
 		endpoints, _ := json.Marshal(want) // API objects always marshal
 		patch := fmt.Appendf(nil, `[{"op":"test","path":%q,"value":%q},{"op":"add","path":"/endpoints","value":%s}]`,

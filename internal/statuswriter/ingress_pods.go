@@ -94,11 +94,12 @@ type podsState struct {
 
 // ownedStatus tracks the status that the Ingress pods have assigned to one Ingress.
 type ownedStatus struct {
-	uid                string
-	status             ingressStatus
-	ingressAtLastWrite *model.Ingress // version of the Ingress that the last write replaced
-	writtenAt          time.Time      // zero before the first write
-	repairDelay        time.Duration  // backoff before the same status is written again
+	uid    string
+	status ingressStatus
+	// ingressAtLastWrite is the Ingress as the snapshot had it just before the last write.
+	ingressAtLastWrite *model.Ingress
+	writtenAt          time.Time     // zero before the first write
+	repairDelay        time.Duration // backoff before the same status is written again
 }
 
 // reconcileForPods writes the status of Ingresses when the proxies are IngressPods. It leaves a status alone while
@@ -121,6 +122,8 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 
 	// Keep the old status for a moment after the address is lost, so that a rollout with host ports does not clear it.
 	wait := max(w.cfg.ReportDelay-time.Since(w.pods.noAddressSince), 0)
+
+	// Classes whose clients still use the address of ingress-nginx inherit their status from it.
 	inherited, recheckAfter := w.pods.predecessors.statusesByClass(s, proxySvc)
 	noAddressReason := ""
 	if podsStatus.isEmpty() && wait == 0 && len(inherited) == 0 {
@@ -152,14 +155,17 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 		inheritedStatus, inherits := inherited.forIngress(ing)
 		switch {
 		case !ing.Served:
-			if !record.status.isEmpty() && record.status.equal(statusOf(ing)) { // its class has changed
+			// The Ingress has moved to another class. Clear its status if it is still the one written here.
+			if !record.status.isEmpty() && record.status.equal(statusOf(ing)) {
 				owned[ing.Name] = record
 				errs = append(errs, w.writeStatus(ctx, ing, ingressStatus{}))
 			}
 		case wait > 0, agentsServe && writtenByAgents(s, ing), inherits && inheritedStatus.isEmpty():
-			owned[ing.Name] = record // leave the status as it is
+			// Leave the status alone: the address may come back, or the agents or ingress-nginx still write the status.
+			owned[ing.Name] = record
 		default:
 			owned[ing.Name] = record
+			// --publish-status-address takes precedence, then the inherited status, then the pods' own address.
 			status := statusFromPublishFlag(ing)
 			if status.isEmpty() && inherits {
 				status = inheritedStatus
@@ -184,9 +190,9 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	return requeueAfter, err
 }
 
-// writtenByAgents reports whether the agents write the status of an Ingress, given that they serve Ingresses at all.
-// Agents serve all of minato's own classes. For a class that was taken over, only the current status shows whether they
-// do.
+// writtenByAgents reports whether the agents write the status of an Ingress. Call it only while the agents serve
+// Ingresses. They serve all of minato's own classes. For a class taken over from ingress-nginx, it checks whether the
+// status has the agents' addresses.
 func writtenByAgents(s *model.Snapshot, i *model.Ingress) bool {
 	svc := s.Service(ProxyService)
 	if !i.TakenOver {
@@ -210,11 +216,12 @@ func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, o
 	switch {
 	case want.equal(statusOf(ing)):
 		return 0, nil
-	case owned.ingressAtLastWrite == ing && sinceWrite < minRepairDelay: // the last write is in no snapshot yet
+	case owned.ingressAtLastWrite == ing && sinceWrite < minRepairDelay:
+		// The snapshot still has the Ingress from before the last write. Wait for it to catch up.
 		return minRepairDelay - sinceWrite, nil
 	case sinceWrite < owned.repairDelay:
 		return owned.repairDelay - sinceWrite, nil
-	case sinceWrite > 2*maxRepairDelay:
+	case sinceWrite > 2*maxRepairDelay: // the first write, or the first in a long time, so reset the backoff
 		owned.repairDelay = 0
 	default:
 		owned.repairDelay = min(max(2*owned.repairDelay, minRepairDelay), maxRepairDelay)

@@ -33,8 +33,8 @@ func httpPorts(targets routes.Ports) (ports []servicePort) {
 	return ports
 }
 
-// http3Port is the UDP counterpart of the HTTPS port, with the same target. minato recognizes it by name when it
-// has to be removed.
+// http3Port is the UDP counterpart of the HTTPS port, with the same target. When HTTP/3 is turned off, the port is
+// found by its name and removed.
 var http3Port = servicePort{name: "minato-http3", protocol: model.UDP, port: 443, target: 443}
 
 // streamPorts returns the Service ports for the tcp-services and udp-services of a class. c may be nil.
@@ -44,6 +44,7 @@ func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (ports []servicePort) 
 	}
 
 	for _, stream := range c.Streams {
+		// The last argument is inPod: these proxies run on the nodes, not in pods.
 		if target := model.StreamTargetPort(s.TakenOverConfigs, c.Class, stream, false); target != 0 {
 			ports = append(ports, servicePort{
 				name:     stream.Name(),
@@ -59,6 +60,7 @@ func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (ports []servicePort) 
 // mergePorts merges the desired ports into the ports that a Service has. It keeps ports that users have added. For the
 // shared address it also leaves ports 80 and 443 unchanged, because their target ports have no effect.
 func (d desiredService) mergePorts(have []corev1.ServicePort) []corev1.ServicePort {
+	// Remove the stream and HTTP/3 ports that minato has added and no longer wants.
 	isObsolete := func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
 		isStream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
@@ -71,6 +73,7 @@ func (d desiredService) mergePorts(have []corev1.ServicePort) []corev1.ServicePo
 	ports := slices.DeleteFunc(slices.Clone(have), isObsolete)
 
 	for i, want := range d.ports {
+		// The first two ports are HTTP and HTTPS. For the shared address (no class), set them only on a new Service.
 		if d.class == "" && i < len(httpServicePorts) && len(have) > 0 {
 			continue
 		}

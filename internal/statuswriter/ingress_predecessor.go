@@ -18,8 +18,8 @@ type predecessorTracker struct {
 	noBackendsSince map[string]time.Time
 }
 
-// inheritedStatuses maps each class whose clients still use the address of ingress-nginx to its Ingress status. An
-// empty status means that ingress-nginx writes the status, so minato must not.
+// inheritedStatuses holds the Ingress status, by class, for the classes whose clients still use the address of
+// ingress-nginx. An empty status means that ingress-nginx writes the status, so minato must not.
 type inheritedStatuses map[string]ingressStatus
 
 // forIngress returns the status that an Ingress inherits from ingress-nginx, and whether it inherits one.
@@ -50,12 +50,15 @@ func (p *predecessorTracker) statusesByClass(
 		case c.PublishService() == proxySvc:
 			// The class already publishes minato's own address.
 		case selectsPods(publishSvc) || selectsPods(webhook):
+			// ingress-nginx still has pods, which write the status.
 			p.noBackendsSince[c.Class] = time.Time{}
 			byClass[c.Class] = ingressStatus{}
 		case hasSliceOf(publishSvc, proxySvc.Name):
+			// The Service of ingress-nginx was migrated to minato's pods, so publish its address.
 			p.noBackendsSince[c.Class] = time.Time{}
 			byClass[c.Class] = statusFromPublishService(s, publishSvc)
 		case hadBackends:
+			// ingress-nginx has lost its pods. It may be restarting, so leave the status alone for a while.
 			if lostAt.IsZero() {
 				p.noBackendsSince[c.Class] = time.Now()
 			}

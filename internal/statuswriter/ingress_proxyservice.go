@@ -73,6 +73,7 @@ func (d desiredService) newService() *corev1.Service {
 func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
 	ports := slices.Clone(d.ports)
 	for _, n := range d.nodes {
+		// Replace the HTTP and HTTPS ports, which come first, with those that the node's proxy listens on.
 		copy(ports, httpPorts(n.ports))
 		if i := slices.Index(d.ports, http3Port); i >= 0 {
 			ports[i].target = n.ports.HTTPS
@@ -162,6 +163,7 @@ func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snaps
 		desired.nodes = listeningNodes(s, existing, func(node string) (routes.Ports, bool) {
 			httpListening, known := r.listensOnTargetPort(node, targets.HTTP)
 			httpsListening, _ := r.listensOnTargetPort(node, targets.HTTPS)
+			// A node becomes an endpoint only when its proxy listens on both ports, and the plan uses them too.
 			if !httpListening || !httpsListening || targets != plan.TargetPorts(class) {
 				return routes.Ports{}, known
 			}
@@ -170,6 +172,7 @@ func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snaps
 		errs = append(errs, r.writeService(ctx, desired, existing))
 	}
 
+	// Delete the Services of classes that no longer have a dedicated address, unless the user has customized them.
 	for svc := range s.ClassServices() {
 		managed := svc.LoadBalancer.Labels[managedByLabel] == ingressFieldManager
 		if managed && s.ClassOfService(svc.Name) == "" && !isCustomized(svc) {
@@ -187,6 +190,7 @@ func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Pl
 		return targets
 	}
 
+	// Collect the ports of the other classes. Port 0 counts as used, so that a class without ports gets new ones.
 	used := map[uint16]bool{0: true}
 	for svc := range s.ClassServices() {
 		for _, p := range svc.Ports {
@@ -203,6 +207,7 @@ func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Pl
 		}
 	}
 
+	// Keep the pair chosen earlier if it is still free. Otherwise take the first free pair.
 	targets := r.targetsByClass[class]
 	for next := uint16(model.FirstClassTargetPort); used[targets.HTTP] || used[targets.HTTPS]; next += 2 {
 		if next >= model.LastClassTargetPort {
@@ -224,6 +229,7 @@ func (r *serviceReconciler) writeService(ctx context.Context, desired desiredSer
 	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		slice := r.writer.NewSlice(desired.name, sliceNames(desired.name)[i], family)
 		desired.fillSlice(slice)
+		// Do not create an empty slice, but do empty an existing one.
 		if len(slice.Endpoints) > 0 || existingSlices[slice.Name] != nil {
 			want = append(want, slice)
 			upToDate = upToDate && proxyservice.IsSliceUpToDate(existingSlices[slice.Name], slice)
@@ -275,14 +281,17 @@ func readyPortsByNode(svc *model.Service) map[string]routes.Ports {
 	}
 
 	byNode := map[string]routes.Ports{}
-	var ports routes.Ports
-	for i, port := range []*uint16{&ports.HTTP, &ports.HTTPS} {
-		for b := range svc.Backends(httpServicePorts[i].name, model.TCP) {
-			if b.Ready {
-				ports = byNode[b.NodeName]
-				*port = b.Addr.Port()
-				byNode[b.NodeName] = ports
-			}
+	for b := range svc.Backends(httpServicePorts[0].name, model.TCP) {
+		if b.Ready {
+			byNode[b.NodeName] = routes.Ports{HTTP: b.Addr.Port()}
+		}
+	}
+
+	for b := range svc.Backends(httpServicePorts[1].name, model.TCP) {
+		if b.Ready {
+			ports := byNode[b.NodeName]
+			ports.HTTPS = b.Addr.Port()
+			byNode[b.NodeName] = ports
 		}
 	}
 	return byNode

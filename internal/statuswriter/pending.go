@@ -52,7 +52,7 @@ func (p *pendingWrites) startWrite(ctx context.Context, d ipam.Decision,
 
 	slow := time.After(slowWriteTimeout)
 	if len(p.byService) >= maxPendingWrites {
-		slow = nil
+		slow = nil // a nil channel never fires
 	}
 
 	select {
@@ -62,6 +62,7 @@ func (p *pendingWrites) startWrite(ctx context.Context, d ipam.Decision,
 	case <-ctx.Done():
 	}
 
+	// Leave the write running, and wake the reconcile loop when it finishes.
 	p.byService[d.Service] = w
 	p.running.Go(func() {
 		<-w.finished

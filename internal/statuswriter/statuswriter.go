@@ -61,7 +61,7 @@ type AddressWriter struct {
 	recentWrites map[model.ServiceName]recentWrite
 	pending      pendingWrites
 	backoff      map[model.ServiceName]backoff
-	// sharing settings changed, status not yet updated; see ipam.IncrementalAllocator
+	// sharingEdited holds the Services whose address-sharing settings were edited, until their status is up to date.
 	sharingEdited map[model.ServiceName]bool
 	writtenPools  map[model.ConfigObject]poolStatus
 	latestConfig  observedConfig
@@ -147,7 +147,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	w.pruneRecords(s)
 	plan := w.allocator.Next(s, w.recentAssignments(), w.sharingEdited, w.unfinished)
 	if plan == nil {
-		w.inSync = s.LoadBalancing != nil // another load balancer serves, so nothing is left to do
+		// Load balancing is off, or another load balancer assigns the addresses. Only the latter counts as in sync.
+		w.inSync = s.LoadBalancing != nil
 		w.reportFindings(nil, nil)
 		w.reportStandby(s)
 		return 0
@@ -156,6 +157,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	w.standbySnapshot = nil
 	withholdReleasedAddrs(plan.Decisions, w.pending.releasedAddrs())
 
+	// Select the decisions to apply now, skipping Services that are backing off or have a write in flight. Every Service
+	// counts as unfinished until its decision has been applied without a problem.
 	now := time.Now()
 	var toApply []*ipam.Decision
 	w.unfinished = ipam.ServiceSet{}
@@ -200,7 +203,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	}
 
 	if len(w.recentWrites) > 0 {
-		requeueAfter = shorterWait(requeueAfter, w.cfg.ObserveTimeout) // a write that is not in a snapshot by then was undone
+		// Check again after the timeout: a write that no snapshot shows by then was undone.
+		requeueAfter = shorterWait(requeueAfter, w.cfg.ObserveTimeout)
 	}
 
 	w.problems.Replace(AddressComponent, 0, problems)
@@ -211,6 +215,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	err = w.collectErrors(s, plan)
 	w.inSync = err == nil && len(w.pending.byService) == 0
 	w.cfg.Board.SetNote("", AddressComponent, describeUnmetRequests(plan))
+	// While writes are in flight and nothing has failed, the revision is not reported as applied yet.
 	if w.inSync || err != nil {
 		w.cfg.Board.Report("", AddressComponent, s.Revision, err)
 	}

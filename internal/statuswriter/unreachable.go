@@ -48,7 +48,8 @@ func (r *UnreachableRecorder) Run(ctx context.Context) error {
 	})
 }
 
-// recordProblems rechecks each at-risk Service that has changed, or whose announcement has changed.
+// recordProblems updates the Events of the at-risk Services: those whose address may be announced by a node without
+// their pods. It rechecks a Service only if the Service or its announcement has changed.
 func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 	toCheck := map[model.ServiceName]bool{}
 	for _, c := range model.Diff(r.lastSnapshot, s).Services {

@@ -39,9 +39,9 @@ func (w *AddressWriter) writeDecision(ctx context.Context, s *model.Snapshot, d 
 	case slices.Equal(newest.LoadBalancerAddrs, d.Addrs):
 		return true, nil // the snapshot is older than our last write
 	case !newest.Created.Equal(s.Service(d.Service).Created), !slices.Equal(newest.LoadBalancerAddrs, d.PreviousAddrs):
-		return false, nil
+		return false, nil // the Service was recreated, or its addresses have changed
 	case s.LoadBalancing.HasForeignStatus(newest):
-		return false, nil
+		return false, nil // another load balancer owns the status
 	}
 
 	err = w.setStatus(ctx, svc, d.Addrs)
