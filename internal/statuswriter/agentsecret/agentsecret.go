@@ -66,8 +66,10 @@ func APIServers(s *model.Snapshot) (servers []string) {
 	return slices.Compact(servers)
 }
 
-// Writer fills the Secret, and refills it if applying the chart has emptied it. It must not be allowed to create the
-// Secret: with that permission, it could create one that receives the token of another service account.
+// Writer fills the Secret, and refills it if applying the chart has emptied it.
+//
+// Its account must not be allowed to create the Secret. With that permission, it could create a Secret that Kubernetes
+// fills with another service account's token.
 type Writer struct {
 	statuswriter.API
 	Namespace    string
@@ -121,6 +123,7 @@ func (w *Writer) updateSecret(ctx context.Context, secret *corev1.Secret, s *mod
 	have := map[string]string{}
 	for _, key := range []string{heartbeatKey, apiServersKey, apiNamesKey} {
 		have[key] = string(secret.Data[key])
+		// Prefer a discovered value, then the stored one, then the remembered one, which refills an emptied Secret.
 		w.desired[key] = cmp.Or(discovered[key], have[key], w.desired[key])
 	}
 
