@@ -84,6 +84,7 @@ func (r *leaseState) set(lease *coordinationv1.Lease) {
 	if lease != nil {
 		renewedAt := lease.Spec.RenewTime
 		isFirstRead := r.listedSince == nil
+		// At startup, the entries of a long-unchanged Lease are out of date. Backdate them so that they are expired.
 		if isFirstRead && renewedAt != nil && time.Since(renewedAt.Time) > abandonedLeaseAge {
 			firstSeenAt = firstSeenAt.Add(-entryTTL)
 		}

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// objectionDelay is how long an agent waits before it removes an entry that it disagrees with. It may just be slower
-	// to notice the failure than the agent that wrote the entry.
+	// objectionDelay is how long an agent waits before it removes a node that it still considers alive. The agent that
+	// listed the node may just have noticed the failure sooner.
 	objectionDelay = time.Second
 
 	// Agents stagger their writes in the order of their names, so that the first one usually spares the others a conflict.
@@ -43,7 +43,8 @@ type Publisher struct {
 	reported map[string]bool // dead nodes that were already listed during their current outage
 }
 
-// writeAttempt records the last write. An identical write would only conflict with it, so none is sent before repeatAt.
+// writeAttempt records the last write of the Lease. Repeating that write would only cause a conflict, so it is not
+// repeated before repeatAt.
 type writeAttempt struct {
 	baseLease *coordinationv1.Lease
 	nodes     []string
@@ -86,13 +87,16 @@ func (p *Publisher) Run(ctx context.Context) error {
 		timer := nextAgeTimer(listedSince, now, objectionDelay, entryTTL)
 		switch {
 		case listedSince == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(listedSince))):
+			// The Lease has not been read yet, or is already correct.
 			staggered = false
 			retryDelay = 0
 		case !staggered:
+			// Let the agents with smaller names write first. Changes must not cut this wait short.
 			staggered = true
 			changed = nil
 			timer = time.After(p.staggerDelay(m))
 		case lease == last.baseLease && slices.Equal(wanted, last.nodes) && now.Before(last.repeatAt):
+			// This very write was just sent, so back off.
 			timer = time.After(last.repeatAt.Sub(now))
 		default:
 			err := p.writeLease(ctx, lease, wanted)
@@ -100,7 +104,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 				p.cfg.warnForbidden("write", err)
 				warned = true
 			}
-			// also after a success, in case the watch is behind
+			// Back off even after a success, because the watch may not have delivered the new Lease yet.
 			retryDelay = min(max(2*retryDelay, minRetryDelay), maxRetryDelay)
 			last = writeAttempt{baseLease: lease, nodes: wanted, repeatAt: time.Now().Add(retryDelay)}
 			timer = time.After(retryDelay)
@@ -115,8 +119,11 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 }
 
-// desiredNodes returns the nodes that the Lease should list, sorted.
-func (p *Publisher) desiredNodes(m *heartbeat.Membership, listedSince map[string]time.Time, now time.Time) (nodes []string) {
+// desiredNodes returns the nodes that the Lease should list, sorted. It also updates p.reported, so that a node is
+// added only once per outage.
+func (p *Publisher) desiredNodes(
+	m *heartbeat.Membership, listedSince map[string]time.Time, now time.Time,
+) (nodes []string) {
 	states := map[string]model.PeerState{}
 	for _, peer := range m.Peers {
 		states[peer.NodeName] = peer.State
@@ -129,6 +136,7 @@ func (p *Publisher) desiredNodes(m *heartbeat.Membership, listedSince map[string
 			p.reported[node] = true
 		}
 
+		// Keep an entry until it expires. If this agent can reach the node, drop the entry after objectionDelay.
 		reachable := known && state != model.PeerDead && state != model.PeerPartitioned &&
 			states[p.nodeName] != model.PeerPartitioned
 		age := now.Sub(listedAt)
@@ -137,7 +145,7 @@ func (p *Publisher) desiredNodes(m *heartbeat.Membership, listedSince map[string
 		}
 	}
 
-	// Add nodes only while this agent is healthy. After its own outage, it rediscovers the others one by one.
+	// Add nodes only while this agent is healthy. After its own outage, live nodes look dead until it hears from them.
 	if states[p.nodeName] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
 			if state == model.PeerDead && !p.reported[node] && p.isNodeReady(node) {
