@@ -175,6 +175,7 @@ func (r *Recorder) setLocked(observer string, about model.ConfigObject, delay ti
 // caller holds mu.
 func (r *Recorder) enqueueLocked(e *entry, wait time.Duration) {
 	e.dueAt = time.Now().Add(wait)
+	// The comparison treats a tie as "less", so the search ends after all entries with the same due time.
 	i, _ := slices.BinarySearchFunc(r.queue, e, func(a, b *entry) int { return cmp.Or(a.dueAt.Compare(b.dueAt), -1) })
 	r.queue = slices.Insert(r.queue, i, e)
 	r.queueChanged.Notify()
@@ -186,6 +187,7 @@ func (r *Recorder) popDue() (e *entry, wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	// While the Recorder is paused, only entries that were due before the pause are returned.
 	for len(r.queue) > 0 && (r.pausedAt.IsZero() || !r.queue[0].dueAt.After(r.pausedAt)) {
 		wait = time.Until(r.queue[0].dueAt)
 		if wait > 0 {

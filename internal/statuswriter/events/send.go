@@ -33,6 +33,7 @@ func (r *Recorder) Start(ctx context.Context) (stop func()) {
 	}
 }
 
+// run sends each Event when it is due, at a limited rate, and requeues it after a failure.
 func (r *Recorder) run(ctx context.Context) {
 	limit := flowcontrol.NewTokenBucketRateLimiter(eventsPerSecond, eventsBurst)
 	for ctx.Err() == nil {
@@ -81,7 +82,7 @@ func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 	}
 
 	switch {
-	case ref.Kind == "", apierrors.IsNotFound(err):
+	case ref.Kind == "", apierrors.IsNotFound(err): // there is no object to record the Event on
 	case err == nil, apierrors.IsForbidden(err): // without a UID, `kubectl get events` still shows it
 		r.cfg.Events.Event(ref, corev1.EventTypeWarning, e.Reason, redact.Text(e.Text))
 	default:
