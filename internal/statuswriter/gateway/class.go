@@ -78,12 +78,14 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 	have *model.ReportedStatus) error {
 	const pending = string(gatewayv1.GatewayClassReasonPending)
 	accepted, ok := have.Conditions.Get(model.Accepted)
+	// Stop if the serving pods have written the condition, or if Pending is already up to date.
 	if ok && (accepted.Reason != pending || accepted.Generation >= c.Generation) {
 		return nil
 	}
 
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) error {
 		current := meta.FindStatusCondition(status.Conditions, model.Accepted)
+		// Check again on the live object, which may be newer than the snapshot.
 		if current == nil || current.Reason == pending {
 			meta.SetStatusCondition(&status.Conditions, metav1.Condition{
 				Type:               model.Accepted,
@@ -119,7 +121,7 @@ func (w *classWriter) writeClassStatus(ctx context.Context, api *model.GatewayAP
 func (w *classWriter) writeFinalizer(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass) error {
 	const finalizer = gatewayv1.GatewayClassFinalizerGatewaysExist
 	return w.queue.patch(ctx, api, c.ObjectMeta, func(live *unstructured.Unstructured) (*mergePatch, error) {
-		finalizers := append([]string{}, live.GetFinalizers()...)
+		finalizers := append([]string{}, live.GetFinalizers()...) // never nil: the patch must be able to send []
 		has := slices.Contains(finalizers, finalizer)
 
 		var patch mergePatch
@@ -148,7 +150,7 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	_, err := w.classClient().Create(ctx, class, metav1.CreateOptions{FieldManager: fieldManager})
 	switch {
 	case apierrors.IsNotFound(err):
-		w.kindMissing.Notify()
+		w.kindMissing.Notify() // the CRD is not installed; awaitClassKind retries once it is
 	case apierrors.IsForbidden(err): // the RBAC manifests are older than the binary; package kube reports that
 		w.queue.AddAfter(ref, forbiddenRetryDelay)
 	case err != nil && !apierrors.IsAlreadyExists(err):

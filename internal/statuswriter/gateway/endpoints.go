@@ -53,6 +53,7 @@ func (sr *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 		}
 	}
 
+	// The backend shares of TCP and UDP ports are stored in an annotation on an extra slice without endpoints.
 	if shares := source.EncodeShares(state.ports); shares != "" {
 		addSlice("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
 	}
@@ -83,6 +84,7 @@ func (sr *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Servi
 		return nil
 	}
 
+	// While a node's proxy is starting, ProxyNodes falls back to whether the node was a ready endpoint before.
 	wasReadyByNode := map[string]bool{}
 	for b := range have.Backends(p.Name(), model.TCP) {
 		wasReadyByNode[b.NodeName] = wasReadyByNode[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)

@@ -68,20 +68,22 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, name m
 	return errors.Join(serviceErr, w.writeOwnerStatus(ctx, w.gatewayQueue, api, owner))
 }
 
-// releaseGateway deletes the Service of a Gateway that was deleted or no longer belongs to minato, and frees its target
-// ports. g may be nil.
+// releaseGateway cleans up after a Gateway that was deleted, recreated or is no longer served by this process. It frees
+// the target ports, and deletes the Service unless other minato pods serve the Gateway now. g may be nil.
 func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.ObjectName, g *model.Gateway) error {
 	state := w.services.states[n]
 	name := model.GatewayService(n)
 	have := s.Service(name)
 	switch {
-	case state != nil && (g == nil || g.UID != state.gatewayUID): // don't wait for the garbage collector
+	case state != nil && (g == nil || g.UID != state.gatewayUID):
+		// The Gateway was deleted or recreated. Do not wait for the garbage collector to delete its Service.
 		if err := w.services.deleteService(ctx, have, name, state.gatewayUID); err != nil {
 			return err
 		}
 	case g == nil, g.Served:
 		return nil
 	case !g.IsDelegated() && have != nil && have.GatewayUID == g.UID:
+		// The Gateway's class belongs to another controller, or does not exist (Controller is empty).
 		if g.Controller == "" {
 			if err := w.withdrawStatus(ctx, &s.GatewayAPI, g); err != nil {
 				return err
@@ -97,6 +99,7 @@ func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.
 		delete(w.services.states, n)
 	}
 
+	// If the Gateway or its class is gone, no controller will update its ListenerSets, so withdraw their status.
 	if state != nil && (g == nil || g.Controller == "") {
 		reason := gatewayv1.GatewayConditionReason(gatewayv1.ListenerSetReasonParentNotAccepted)
 		for _, set := range state.listenerSets {
@@ -180,6 +183,7 @@ func (w *Writer) reconcileListenerSet(ctx context.Context, api *model.GatewayAPI
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	// Keep the entry if enqueueListenerSet has stored a newer status during the write.
 	if err == nil && w.pendingSets[ref] == set {
 		delete(w.pendingSets, ref)
 	}

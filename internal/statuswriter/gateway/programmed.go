@@ -48,6 +48,7 @@ func (sr *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gatew
 	for _, p := range state.ports {
 		c := sr.checkPort(s, state, svc, p)
 		r.ports[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
+		// The Gateway reports the first failure, except that a lack of target ports (NoResources) overrides it.
 		if r.gateway.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
 			r.gateway = c
 		}
@@ -75,6 +76,7 @@ func (sr *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 		return programmed()
 	}
 
+	// Ignore addresses in a network that the nodes have left. If the Gateway requests addresses, ignore all others.
 	assigned := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, sr.cfg.FormerNetworks, a)
 		return stranded || (len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a))
@@ -90,7 +92,7 @@ func (sr *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 	missing := slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool {
 		return slices.Contains(assigned, a)
 	})
-	families := map[bool]bool{}
+	families := map[bool]bool{} // the set of requested IP families, keyed by Is6
 	for _, a := range g.Addresses {
 		families[a.Is6()] = true
 	}
@@ -104,7 +106,7 @@ func (sr *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 		return notProgrammed(gatewayv1.GatewayReasonAddressNotUsable, "the load balancer has not given it %s; %s",
 			strings.Join(model.Strings(missing), " and "), hint)
 	case len(missing) > 0:
-		r.recheckDelay = remaining
+		r.recheckDelay = remaining // the load balancer still has time
 	case len(r.addresses) > 0:
 		return programmed()
 	}
@@ -142,7 +144,7 @@ func hasSharesForPort(svc *model.Service, p model.GatewayPort) bool {
 }
 
 // hasReadyProxy reports whether a port has a ready endpoint. The endpoints of Config.ProxyService do not show whether
-// their proxies have opened the port, so the proxy in this process is taken as representative.
+// their proxies have opened the port, so it checks the proxy in this process instead.
 func (sr *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPort) bool {
 	if sr.cfg.ProxyService != (model.ServiceName{}) {
 		if listening, known := sr.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
@@ -166,6 +168,7 @@ func (r *readiness) listenerCondition(l *model.Listener) model.Condition {
 		return notProgrammed(gatewayv1.GatewayReasonInvalid, "the listener or its Gateway is not valid")
 	}
 
+	// A working port is not enough: the Gateway must also have its address.
 	if c.True {
 		c = r.address
 	}

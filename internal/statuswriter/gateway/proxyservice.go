@@ -60,8 +60,8 @@ type serviceState struct {
 	writtenAt         time.Time           // when the Service was last written
 	problem           string              // why the Service cannot reach its desired state
 	targetsExhausted  bool                // a port got no target port, because none was free
-	// writeFailure is the first error in a series of failed writes. If each attempt put its own error into the status,
-	// that status change would trigger the next attempt.
+	// writeFailure is the first error in a series of failed writes. Later errors are not shown, because each change of the
+	// Gateway's status would trigger another write at once.
 	writeFailure model.Condition
 	listenerSets []*model.ListenerSet // their status must be withdrawn when the Gateway goes away
 }
@@ -88,7 +88,7 @@ func (sr *serviceReconciler) reconcile(
 		// The chart's admission policy does not let minato remove externalIPs.
 		state.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
 		return sr.writer.WriteSlices(ctx, have, nil)
-	case len(g.Ports) > 0: // the usual case, handled below
+	case len(g.Ports) > 0: // the usual case, handled below; in the remaining cases the Gateway has no valid ports
 	case have == nil:
 		return nil
 	case keepsServiceWithoutPorts(g, have):
@@ -105,7 +105,7 @@ func (sr *serviceReconciler) reconcile(
 		if !proxyservice.IsWriteConflict(err) {
 			state.recordWriteFailure(g, previousFailure, err)
 		}
-		state.ports = slices.Clone(g.Ports)
+		state.ports = slices.Clone(g.Ports) // discard the target ports that the failed write has assigned
 		sr.writeSlicesAfterFailure(ctx, s, g, state, err)
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
@@ -185,6 +185,7 @@ func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 		return false
 	}
 
+	// Rebuild the relevant fields of the API object from the snapshot, apply the Gateway to it, and compare.
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{
 		Labels:      maps.Clone(have.LoadBalancer.Labels),
 		Annotations: maps.Clone(have.GatewayAnnotations),
@@ -216,6 +217,7 @@ func (sr *serviceReconciler) writeService(
 	var desired *corev1.Service
 	initial := sr.initialService(s, g)
 	sent, err := sr.writer.Write(ctx, initial, func(svc *corev1.Service) bool {
+		// Adopt a Service that was restored from a backup: it has minato's labels, but no owner.
 		if metav1.GetControllerOfNoCopy(svc) == nil && hasGatewayLabels(g, svc.Labels) {
 			svc.OwnerReferences = append(svc.OwnerReferences, ownerReferences(g)...)
 		}
@@ -249,8 +251,8 @@ func (sr *serviceReconciler) writeService(
 	return err
 }
 
-// initialService returns a Service with the fields that are set only at creation. It requests the same load balancer
-// class as Config.ProxyService. Only minato and MetalLB are known to work without NodePorts.
+// initialService returns a Service with the fields that are set only at creation. If Config.ProxyService is a load
+// balancer, the new Service gets the same class.
 func (sr *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway) *corev1.Service {
 	name := model.GatewayService(g.Ref.ObjectName)
 	needsNodePorts := sr.cfg.ProxyService != model.ServiceName{}
@@ -260,6 +262,7 @@ func (sr *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway)
 	}
 
 	if proxySvc := s.Service(sr.cfg.ProxyService); proxySvc != nil && proxySvc.Type == model.TypeLoadBalancer {
+		// Only minato and MetalLB are known to work without NodePorts.
 		author := proxySvc.LoadBalancer.StatusAuthor
 		needsNodePorts = len(proxySvc.LoadBalancerAddrs) == 0 ||
 			(author != model.AuthorMinato && author != model.AuthorMetalLB)
@@ -323,6 +326,7 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 
+	// Source ranges go into both the annotation and the spec. Clear the spec only if minato had set them.
 	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
 	delete(annotations, rangesKey)
 	if len(g.SourceRanges) > 0 && !g.IsInternal() {
@@ -332,6 +336,7 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 		svc.Spec.LoadBalancerSourceRanges = nil
 	}
 
+	// Store the keys set here in two annotations, so that the next call can remove the outdated ones.
 	maps.Copy(labels, gatewayLabels(g))
 	joinKeys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
 	oldLabels := svc.Annotations[labelsAnnotation]
@@ -433,7 +438,7 @@ func gatewayLabels(g *model.Gateway) map[string]string {
 	}
 }
 
-// labelValue shortens a name that is too long for a label.
+// labelValue shortens a name that is too long for a label. The last 9 characters become a dash and the name's checksum.
 func labelValue(name string) string {
 	if len(name) <= validation.LabelValueMaxLength {
 		return name

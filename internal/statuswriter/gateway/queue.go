@@ -86,7 +86,7 @@ func (q *queue) processItem(ctx context.Context, ref model.ObjectRef,
 	}
 
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil: // shutting down, so do not retry
 	case err == nil:
 		q.Forget(ref)
 		q.recordResult(ref, nil)
@@ -117,6 +117,7 @@ func (q *queue) recordResult(ref model.ObjectRef, err error) {
 		}
 	}
 
+	// Keep showing the same object while it fails. Once it recovers, show another failing one.
 	if q.failures[q.shownFailure] == nil {
 		for failed := range q.failures { // pick any
 			q.shownFailure = failed

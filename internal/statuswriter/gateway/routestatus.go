@@ -27,6 +27,7 @@ type parentStatuses struct {
 	isDelegated func(model.ParentRef) bool
 }
 
+// reconcileRoute writes an entry into the route's status.parents for each parent that this process serves.
 func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	route := api.Route(ref)
 	if route == nil {
@@ -39,6 +40,7 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 			if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
 				return api.Gateway(route.Parents[i].Gateway).IsDelegated()
 			}
+			// The status entry is left over from a parent that the route no longer names.
 			return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).IsDelegated()
 		},
 	}
@@ -111,6 +113,7 @@ func (ps *parentStatuses) isUpToDate(have []model.ReportedParent) bool {
 		}
 		found[i] = true
 	}
+	// Missing entries need a write only if the list has room for them.
 	return len(have) >= ps.maxEntries() || !slices.Contains(found, false)
 }
 
@@ -152,15 +155,17 @@ func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, erro
 				ObjectName: model.ObjectName{Namespace: cmp.Or(p.Namespace, ps.Ref.Namespace), Name: p.Name},
 			},
 		}
+
+		// Update only the entries that this process is responsible for. All others are copied unchanged.
 		if entry.Controller == model.GatewayController && !ps.isDelegated(parent) {
 			i := ps.indexOf(parent)
 			if i < 0 || found[i] {
-				continue
+				continue // drop a stale or duplicate entry
 			}
 			found[i] = true
-			merged := mergeConditions(entry.Conditions, ps.want[i].Conditions, ps.Generation)
-			if !reflect.DeepEqual(merged, entry.Conditions) {
-				rawEntry = ps.encodeEntry(parent, merged)
+			conditions := mergeConditions(entry.Conditions, ps.want[i].Conditions, ps.Generation)
+			if !reflect.DeepEqual(conditions, entry.Conditions) {
+				rawEntry = ps.encodeEntry(parent, conditions)
 			}
 		}
 		merged = append(merged, rawEntry)

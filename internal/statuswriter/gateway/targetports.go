@@ -24,6 +24,7 @@ func (t *targetPortAllocator) free(port uint16) {
 // choose returns the unused port that has been free the longest, or 0 if all are used. The search starts after the
 // highest port in use, because a previous process may have just freed the lower ports.
 func (t *targetPortAllocator) choose(used map[uint16]bool) uint16 {
+	// start and best are offsets from FirstGatewayTargetPort. The search wraps around at the end of the range.
 	start := 0
 	best := -1
 	for port := range used {
@@ -68,8 +69,8 @@ func (sr *serviceReconciler) recordTargets(state *serviceState, byName map[strin
 // targetsOfOtherGateways returns the target ports that all Gateways except self use, including Gateways of other
 // classes. recorded is the subset that this process has recorded itself.
 //
-// The records take precedence over the snapshot, which lacks the latest writes and may contain someone else's edit that
-// will be reverted.
+// The records take precedence over the snapshot. The snapshot lacks the latest writes, and may contain someone else's
+// edit that will be reverted.
 func (sr *serviceReconciler) targetsOfOtherGateways(
 	s *model.Snapshot, self model.ObjectName,
 ) (used, recorded map[uint16]bool) {
@@ -100,6 +101,9 @@ func (sr *serviceReconciler) assignTargets(
 	s *model.Snapshot, g *model.Gateway, state *serviceState, live map[string]uint16,
 ) {
 	used, recorded := sr.targetsOfOtherGateways(s, g.Ref.ObjectName)
+
+	// A port keeps its live target if that is also its recorded one, and is not recorded for another Gateway. This holds
+	// even if the snapshot shows the target in another Gateway's Service.
 	for i := range state.ports {
 		p := &state.ports[i]
 		p.TargetPort = 0
@@ -109,6 +113,7 @@ func (sr *serviceReconciler) assignTargets(
 		}
 	}
 
+	// assign gives each port that still lacks a target the one that find proposes, unless it is in use.
 	assign := func(find func(name string) uint16) {
 		for i := range state.ports {
 			p := &state.ports[i]

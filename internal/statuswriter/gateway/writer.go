@@ -192,6 +192,7 @@ func (w *Writer) indexGateway(n model.ObjectName, old, g *model.Gateway) {
 
 // enqueueStatuses queues the classes, routes and policies that have changed, and every object whose status has changed.
 func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
+	// enqueueGatewayOf queues a Gateway, or the Gateway that a ListenerSet belongs to.
 	enqueueGatewayOf := func(owner model.ObjectRef) {
 		if n, ok := w.gatewayByObject[owner]; ok {
 			owner = gatewayRef(n)
@@ -201,6 +202,7 @@ func (w *Writer) enqueueStatuses(old, api *model.GatewayAPI) {
 		}
 	}
 
+	// After the initial sync, queue this process's class, so that it is created if it is missing.
 	if !old.Synced && w.cfg.GatewayClass != "" {
 		w.gatewayQueue.Add(classRef(w.cfg.GatewayClass))
 	}
