@@ -36,8 +36,8 @@ type Election struct {
 	Client   kubernetes.Interface
 	Lease    model.ObjectName // the Lease that records the leader
 	Identity string           // identifies this process in the Lease, such as by its node name
-	// CandidateCount returns the number of candidates, or 0 if this process is not one. It is called often. A change does
-	// not affect the current leader, unless its lease duration is longer than is now needed.
+	// CandidateCount returns the number of candidates, or 0 if this process is not one. It is called often. If the number
+	// drops so far that a shorter lease is enough, the leader resigns. Other changes do not affect the leader.
 	CandidateCount func() int
 }
 
@@ -94,6 +94,7 @@ func (e Election) runElection(ctx context.Context, scale time.Duration, lead fun
 	}()
 
 	if leaseCtx := e.awaitLeadership(ctx, scale, leading); leaseCtx != nil {
+		// The work stops when ctx is canceled, the lease is lost, or the leader resigns.
 		workCtx, stop := context.WithCancel(ctx)
 		context.AfterFunc(leaseCtx, stop)
 		var watching sync.WaitGroup
@@ -153,6 +154,7 @@ func releaseLease(lock resourcelock.Interface) {
 		return
 	}
 
+	// A record without a holder marks the lease as free.
 	now := metav1.Now()
 	_ = lock.Update(ctx, resourcelock.LeaderElectionRecord{
 		LeaderTransitions:    record.LeaderTransitions,

@@ -18,6 +18,8 @@ func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 		return func() {}, err
 	}
 
+	// The election outlives ctx, and ends only when done is called. won ends when the Lease is acquired, the election
+	// fails, or ctx is canceled.
 	electionCtx, resign := context.WithCancel(context.WithoutCancel(ctx))
 	won, win := context.WithCancel(ctx)
 	var running sync.WaitGroup
