@@ -175,5 +175,5 @@ type digest uint64
 
 func digestOf(details []string) digest {
 	sum := sha256.Sum256([]byte(strings.Join(details, "\n")))
-	return digest(binary.BigEndian.Uint64(sum[:]) | 1)
+	return digest(binary.BigEndian.Uint64(sum[:]) | 1) // never 0, which means unknown
 }

@@ -67,6 +67,7 @@ func (kw *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
 	kw.objectsByService = map[model.ServiceName][]knownObject{}
 	err := kw.forEachObject(ctx, func(o statusObject) {
 		service := model.ServiceName{Namespace: o.Status.ServiceNamespace, Name: o.Status.ServiceName}
+		// The name does not match the status, so MetalLB wrote the object, or its status was never written.
 		if o.Metadata.Name != kw.objectName(service, o.Status.Node) {
 			kw.staleNames = append(kw.staleNames, o.Metadata.Name)
 			return
@@ -155,6 +156,7 @@ func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan 
 				kw.queue = kw.queue[1:]
 				delete(kw.queued, service)
 			}
+			// Retry the Service, unless the API has rejected its object as invalid.
 			if err != nil && !apierrors.IsInvalid(err) {
 				kw.enqueue(service)
 			}
@@ -197,16 +199,20 @@ func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *an
 	service model.ServiceName) error {
 	announcements := kw.announcementsOf(s.Service(service), plan)
 	wanted := maps.Collect(kw.announcingNodes(s, announcements))
+
+	// Delete the objects of nodes that no longer announce. The clone is needed because forgetObject edits the list.
 	for _, known := range slices.Clone(kw.objectsByService[service]) {
 		if _, keep := wanted[known.node]; keep {
 			continue
 		}
-		if err := kw.writeIfAllowed(ctx, func() error { return kw.delete(ctx, kw.objectName(service, known.node)) }); err != nil {
+		remove := func() error { return kw.delete(ctx, kw.objectName(service, known.node)) }
+		if err := kw.writeIfAllowed(ctx, remove); err != nil {
 			return err
 		}
 		kw.forgetObject(service, known.node)
 	}
 
+	// Create the missing objects (i < 0) while there is room, and update the changed ones.
 	for node, details := range wanted {
 		i := kw.indexOfNode(service, node)
 		switch {
@@ -222,6 +228,7 @@ func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *an
 	return nil
 }
 
+// createOrUpdate creates the object for a Service and a node if it is missing, and writes its status.
 func (kw *kindWriter) createOrUpdate(
 	ctx context.Context, service model.ServiceName, node string, details []string,
 ) error {
@@ -240,7 +247,7 @@ func (kw *kindWriter) createOrUpdate(
 	case apierrors.IsNotFound(err): // somebody has deleted it
 		kw.forgetObject(service, node)
 	case err != nil:
-		known.details = 0
+		known.details = 0 // unknown, so the next reconcile writes the status again
 	default:
 		known.details = digestOf(details)
 	}

@@ -86,7 +86,7 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 	last := w.lastSnapshot
 	oldPlan := w.plan
 	switch {
-	case w.l2.objectsByService == nil && w.bgp.objectsByService == nil:
+	case w.l2.objectsByService == nil && w.bgp.objectsByService == nil: // neither kind could be listed, so free the plan
 		w.lastSnapshot, w.plan = nil, nil
 		return
 	case oldPlan == nil: // relistIfDue has already queued all Services
@@ -103,6 +103,7 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 		}
 	})
 
+	// The empty node name leaves out changes of single nodes, which are handled below.
 	w.plan.DiffRoutes(oldPlan, "", func(a netip.Addr, new *announce.Announcement) {
 		if old := oldPlan.Lookup(a); !new.SameAdvertisers(old) {
 			w.bgp.enqueueServicesOf(old, new)
@@ -113,6 +114,7 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 		return
 	}
 
+	// A node's BGP routes also change when it gains or loses its agent, or when the Node itself changes.
 	changes := model.Diff(last, s)
 	nodes := changes.Agents
 	for _, c := range changes.NodeChanges {
