@@ -79,6 +79,7 @@ func (w *World) DefaultNode() (first *model.Node) {
 // PickAddr returns the first of addrs in the client's IP family, or else the first address. addrs must not be empty.
 func (w *World) PickAddr(from Origin, addrs []netip.Addr) netip.Addr {
 	ipv6 := from.Addr.Is6()
+	// A client without a known address uses IPv6 only if its node has IPv6 but no IPv4.
 	if n := w.Snapshot.NodeByName(from.Node); n != nil && !from.Addr.IsValid() {
 		ipv6 = n.Addr(true).IsValid() && !n.Addr(false).IsValid()
 	}
@@ -98,8 +99,9 @@ func (w *World) IsNamespaceVisible(namespace string) bool {
 
 // HiddenNamespaceError returns the error for a connection into a namespace whose Services the account cannot list.
 func HiddenNamespaceError(namespace string) error {
-	return InvalidQueryf("this account may not list the services and endpointslices in namespace %s, where the connection "+
-		"goes; use an account that may", namespace)
+	return InvalidQueryf(
+		"this account may not list the services and endpointslices in namespace %s, where the connection "+
+			"goes; use an account that may", namespace)
 }
 
 // IsLocalName reports whether a name lies in a domain that people use for their own networks.

@@ -22,8 +22,8 @@ func (r *Result) SetDiagnosis(d model.Finding) {
 }
 
 // SetRootCause records the root cause of the verdict that was just set. Use it when the verdict's reason is only a
-// symptom. Only the first root cause is kept. An empty code or object is taken from the verdict, and Finalize fills in
-// an empty text or fix.
+// symptom. Only the first root cause is kept. If cause has no code or object, those of the verdict stay. If it has no
+// text or fix, Finalize supplies them.
 func (r *Result) SetRootCause(cause model.Finding) {
 	if r.Cause == "" && r.Fix == "" {
 		cause.Code = cmp.Or(cause.Code, r.Code)
@@ -61,7 +61,7 @@ func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered
 // Only the first one is kept.
 func (r *Result) RecordUnknown(unknown model.Finding) { r.Unknown = cmp.Or(r.Unknown, unknown) }
 
-// ClearUnknown forgets the missing fact once a real connection has established the verdict. If the verdict is
+// ClearUnknown forgets the missing fact in r.Unknown, after a probe has established the verdict. If the verdict is
 // "delivered", the fact remains in Doubt, because it may explain a failure that the probe found.
 func (r *Result) ClearUnknown() {
 	if r.Fix == r.Unknown.Fix {
@@ -77,6 +77,7 @@ func (r *Result) ClearUnknown() {
 // the first advice added after the verdict was set. Every result passes through Finalize, so it also redacts
 // credentials.
 func (r *Result) Finalize() {
+	// A missing fact is a doubt too, and its text replaces that of any other doubt.
 	r.AddDoubtWithoutAdvice(r.Unknown)
 	r.Doubt = cmp.Or(r.Unknown.Text, r.Doubt)
 	r.Certain = r.Doubt == ""

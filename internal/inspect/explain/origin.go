@@ -78,7 +78,7 @@ func (o Origin) ClientName() string {
 		return o.Addr.String()
 	case o.Kind == FromLAN:
 		return "the LAN"
-	case o.Kind == FromNode && o.Name != o.Node:
+	case o.Kind == FromNode && o.Name != o.Node: // a hostNetwork pod
 		return "pod " + o.Name
 	case o.Name != "":
 		return o.Kind + " " + o.Name

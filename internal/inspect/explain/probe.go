@@ -61,8 +61,8 @@ type ClientTarget struct {
 	SignInLoop model.Finding
 	// Forbidden is set if the rule's source ranges may cause a 403 response.
 	Forbidden model.Finding
-	// TLSRedirectIngress returns the Ingress that redirects plain HTTP requests for the URL to HTTPS, or "". The field may
-	// be nil.
+	// TLSRedirectIngress returns the Ingress that redirects the plain HTTP form of the URL to HTTPS, or "" if none does.
+	// The field may be nil.
 	TLSRedirectIngress func() string
 	// IsInCluster reports whether the address, if there is one, and all backends are known to belong to the cluster.
 	IsInCluster func() bool

@@ -118,6 +118,7 @@ func (h Hop) ProtocolAdvice(want AppProtocol) string {
 		return "set " + annotation + ": GRPC in " + h.Object
 	case h.Sender == SenderIngress:
 		return "remove " + annotation + " from " + h.Object
+	// Only SenderGateway is left from here on.
 	case want == TLS:
 		return "create a BackendTLSPolicy for the Service"
 	case h.Protocol == TLS:

@@ -151,7 +151,7 @@ type Backend struct {
 	Condition    string         `json:"condition"`       // of the endpoint
 	Slice        string         `json:"slice,omitempty"` // name of its EndpointSlice
 	Verdict      Verdict        `json:"verdict"`         // outcome of connections to this backend
-	// where the backend forwards connections, or why they get no answer
+	// OnwardPath says where the backend forwards connections, or why they get no answer.
 	OnwardPath string `json:"beyond,omitempty"`
 
 	ForwardsToService bool `json:"-"` // the backend forwards connections to another Service
@@ -212,6 +212,7 @@ func (r Result) Headline() string {
 
 // CalculatedHeadline is like Headline, but ignores Doubt and Unknown.
 func (r Result) CalculatedHeadline() string {
+	// If the router's choice of node matters, say so. Clearing BGP in this copy of r ends the recursion.
 	if r.DependsOnEntryNode() && !r.BGP.OnLAN && r.Probe == nil {
 		r.BGP = nil
 		return r.CalculatedHeadline() + ", if the router chooses " + r.Node

@@ -33,6 +33,7 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, report *che
 		return
 	}
 
+	// Group the calls by setting, in order of first appearance, because several workloads may share a ConfigMap.
 	t := tracer{trace.NewTracer(w), amend}
 	callsBySetting := map[settingKey][]tracedCall{}
 	var order []settingKey
@@ -80,7 +81,9 @@ func settingKeyOf(c *check.Call) settingKey {
 func reportSetting(calls []tracedCall, report *check.Report) {
 	anyDelivered := slices.ContainsFunc(calls, func(call tracedCall) bool { return call.Verdict == explain.Delivered })
 	first := calls[0].finding
-	allFailAlike := len(calls) > 1 && !slices.ContainsFunc(calls, func(call tracedCall) bool { return call.finding != first })
+	allFailAlike := len(calls) > 1 && !slices.ContainsFunc(calls, func(call tracedCall) bool {
+		return call.finding != first
+	})
 
 	for _, call := range calls {
 		if call.finding.Code == "" {
@@ -98,13 +101,14 @@ func reportSetting(calls []tracedCall, report *check.Report) {
 			Advice:    call.advice,
 			Cause:     call.finding.Cause,
 			Call:      call.Call,
-			Reason: fmt.Sprintf("%s%s names %s: %s", call.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", call.ConfigMap), call.To,
-				call.finding.Text),
+			Reason: fmt.Sprintf("%s%s names %s: %s", call.Setting, model.PrefixIfNotEmpty(" in ConfigMap ", call.ConfigMap),
+				call.To, call.finding.Text),
 		}
 		if allFailAlike {
 			entry.Kind = "ConfigMap"
 			entry.Name = call.ConfigMap
-			entry.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", call.Setting, len(calls), call.To, call.finding.Text)
+			entry.Reason = fmt.Sprintf("%s, which %d workloads use, names %s: %s", call.Setting,
+				len(calls), call.To, call.finding.Text)
 		}
 
 		if !call.isSuspicious || (anyDelivered && entry.Code == model.PolicyBlocks) {

@@ -47,6 +47,7 @@ func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 		}}
 
 		t.diagnoseCall(&traced, call, &result)
+		// A DNS problem affects every call of the workload, so keep only the first finding of each kind.
 		if result.Code == model.DNSUnused || result.Code == model.PolicyBlocksDNS {
 			if reported[result.Code] {
 				traced.finding = model.Finding{}
@@ -54,6 +55,7 @@ func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 			reported[result.Code] = traced.finding.Code != "" || reported[result.Code]
 		}
 
+		// If the port is wrong and has a setting of its own, point at that setting instead of the host's.
 		if (result.Code == model.PortMissing || result.Code == model.PortClosed) && call.PortSetting.Name != "" {
 			traced.SettingRef = call.PortSetting
 		}
@@ -89,6 +91,7 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 
 	result, err := t.Trace(from, to)
 	svc := t.Snapshot.Service(explain.ParseObjectName(result.Service))
+	// The call has no port, so try the Service's ports by name until one works.
 	if call.Port == 0 && svc != nil {
 		for _, p := range svc.Ports[:min(len(svc.Ports), maxPorts)] {
 			to.Port = cmp.Or(p.Name, to.Port)
@@ -105,6 +108,8 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 		t.amend(&result)
 	}
 
+	// A setting that was only guessed to be an address counts if it leads into the cluster, or if it has a port and
+	// resembles an existing name.
 	inCluster := result.Service != "" || len(result.Backends) > 0 || result.Code == model.DNSUnused
 	return result, !call.Guessed || inCluster || (result.Code == model.NameMistaken && call.Port != 0)
 }
@@ -137,14 +142,15 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 
 	switch result.Code {
 	case model.NameMissing, model.NameOutside, model.AddressUnused, model.NameOverridden:
-	case model.NameMistaken: // a setting that holds the workload's own name is usually its identity, not a destination
+	case model.NameMistaken:
+		// A setting that holds the workload's own name is usually its identity, not a destination.
 		first, _, _ := strings.Cut(call.Host, ".")
 		traced.isSuspicious = first != traced.Name
 	case model.DNSUnused, model.PortMissing, model.PolicyMismatch, model.NamespaceLabelMissing,
 		model.SourceDenied, model.SettingIgnored:
 		traced.isSuspicious = true
-	// a workload's own address and external addresses are often only displayed
 	case model.PolicyBlocks, model.PolicyBlocksDNS:
+		// A workload's own address and external addresses are often only displayed, and never called.
 		traced.isSuspicious = !callsItself && !leavesCluster
 		if !result.Fails() {
 			return
@@ -160,6 +166,7 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 
 	traced.finding = result.Diagnosis()
 	traced.advice = []string{result.Fix}
+	// If NetworkPolicies can affect this kind of finding, suggest the query that prints their rules.
 	if traced.finding.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		traced.advice = append(traced.advice,
 			fmt.Sprintf("`minato explain %s --from %s/%s/%s` shows the rules", traced.Address,

@@ -22,7 +22,8 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 		}
 	}
 
-	if c.PolicyEngine != nil || (c.LocalDNS && !c.Snapshot.AgentsKnown()) { // `minato up` uses the first node that runs
+	// Under `minato up`, the API server connects from the first running node. Elsewhere it may use Konnectivity agents.
+	if c.PolicyEngine != nil || (c.LocalDNS && !c.Snapshot.AgentsKnown()) {
 		for n := range c.Snapshot.Nodes() {
 			if n.Ready {
 				add(explain.NodeOrigin(n))
@@ -41,6 +42,7 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 		return origins
 	}
 
+	// Otherwise, the API server runs on the nodes whose addresses are endpoints of the Service default/kubernetes.
 	if s := c.Snapshot.Service(model.ServiceName{Namespace: "default", Name: "kubernetes"}); s != nil && !c.FromManifests {
 		for b := range s.AllBackends() {
 			if n := c.Snapshot.NodeByAddr(b.Addr.Addr()); n != nil {

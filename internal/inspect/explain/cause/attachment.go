@@ -45,6 +45,7 @@ func (cs Conditions) DiagnoseAttachment(r *model.Route, parent model.RouteParent
 		return parent.UnservedReason, nil
 	}
 
+	// The Gateway is served but has rejected the route. The Accepted condition says why.
 	accepted, _ := parent.Conditions.Get(model.Accepted)
 	reason = fmt.Sprintf("%s (%s)", accepted.Message, accepted.Reason)
 	switch {
@@ -131,7 +132,7 @@ func (cs Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reas
 // backends. managed says whether minato serves the Gateway.
 func (cs Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {
 	switch s := cs.Snapshot.Service(b.Service); {
-	case b.Problem.Is(model.BackendNotPermitted):
+	case b.Problem.Is(model.BackendNotPermitted): // a missing ReferenceGrant is a certain failure
 	case b.Kind != "Service" && !managed:
 		return "only the Gateway's controller knows this kind"
 	case b.Kind == "Service" && !cs.IsNamespaceVisible(b.Service.Namespace):
@@ -187,6 +188,7 @@ func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listene
 // DiagnoseBackendPolicy explains why a BackendTLSPolicy is not accepted, or which of its references is unresolved. The
 // reason is empty if the policy is valid.
 func (cs Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
+	// Report a false Accepted condition first, and otherwise a false ResolvedRefs. Generation 0 skips the age check.
 	c, isFalse := FindFalseCondition(p.Conditions, model.Accepted, 0)
 	reason, field = "is not accepted", "spec.validation"
 	if !isFalse {

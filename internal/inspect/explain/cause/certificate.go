@@ -38,6 +38,7 @@ func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defa
 		return wrongHostFinding(entry.Secret, entry.Certificate, host)
 	case defaultCert != nil && (defaultCert.Covers(host) || IsIPAddress(host)):
 		return in.DiagnoseExpiry(defaultCert, "the default certificate")
+	// In the remaining cases no certificate covers the host, so find out why.
 	case (entry == nil || entry.Secret == "") && passthroughFix(ing) != "":
 		finding = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughFix(ing)}
 	case entry == nil:
@@ -96,6 +97,7 @@ func (in Ingresses) diagnoseUnusableSecret(t *table.TLSEntry, host string) model
 		Fix: fmt.Sprintf("create Secret %s of type kubernetes.io/tls in namespace %s, that of the Ingress", name.Name,
 			name.Namespace),
 	}
+	// The Secret may hold a valid certificate, but for other hosts.
 	if ing := in.Snapshot.Ingress(t.Source.ObjectName); ing != nil {
 		index := slices.IndexFunc(ing.TLS, func(e model.IngressTLS) bool {
 			return e.Secret == name.Name && e.Certificate != nil

@@ -62,6 +62,7 @@ func (d diagnosis) run() {
 		return
 	}
 
+	// Filter the endpoints by one port attribute after another. The filter that removes the last one is the cause.
 	backends := slices.Collect(d.svc.AllBackends())
 	matching := slices.Clone(backends)
 	for _, c := range portMismatches(d.frontend) {
@@ -73,6 +74,7 @@ func (d diagnosis) run() {
 		matching = remaining
 	}
 
+	// Any endpoints that are left have the right port, so they must be unready.
 	switch {
 	case len(matching) > 0 && d.svc.Selector == "":
 		d.adviseFix("its endpoints are not ready", "; ", "change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
@@ -146,11 +148,13 @@ func portMismatches(f *model.Frontend) []portMismatch {
 // reportPortMismatch advises what to change in each EndpointSlice, or in the pods if the Service has a selector.
 func (d diagnosis) reportPortMismatch(advice mismatchAdvice, backends []*model.Backend) {
 	sameFamily := func(b *model.Backend) bool { return b.Addr.Addr().Is6() == d.frontend.Addr.Addr().Is6() }
+	// No endpoint has the frontend's IP family, so the Service's targetPort is not the problem.
 	if d.svc.Selector != "" && d.frontend.Addr.IsValid() && !slices.ContainsFunc(backends, sameFamily) {
 		d.adviseFix(advice(backends[0], d.endpoints[backends[0]]))
 		return
 	}
 
+	// With a selector, a controller writes the EndpointSlices, so the fix is in the targetPort or the pods.
 	if d.svc.Selector != "" {
 		if !d.reportUnknownTargetPort() {
 			d.adviseFix(fmt.Sprintf("its endpoints have ports named %s, and none for port %q",
@@ -245,6 +249,7 @@ func (d diagnosis) diagnoseSelector() {
 		return
 	}
 
+	// No pod of this namespace matches. Look in other namespaces, and then for pods with similar labels.
 	if pods := d.Pods.PodsMatching(d.svc.Selector); len(pods) > 0 {
 		d.adviseCause(fmt.Sprintf(
 			"selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
@@ -346,11 +351,14 @@ func nearMissLabel(requirements []string, labels map[string]string) string {
 		missed = requirement
 	}
 
+	// Prefer a label with the right key but another value. If the selector has no other requirement, the value must be
+	// similar too.
 	missedKey, missedValue, _ := strings.Cut(missed, "=")
 	if have, ok := labels[missedKey]; ok && (len(requirements) > 1 || typo.IsSimilar(have, missedValue)) {
 		return missedKey + "=" + have
 	}
 
+	// Next, look for the right value under another key, or for a typo in both.
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
 		if labels[other] == missedValue || (typo.IsSimilar(other, missedKey) && typo.IsSimilar(labels[other], missedValue)) {
 			return other + "=" + labels[other]

@@ -20,7 +20,7 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 	}
 
 	endpoints = Endpoints{}
-	if c.BulkMode { // only the first query gets the notes
+	if c.BulkMode { // cache the map, so that only the first query for this Service gets the notes
 		c.endpoints[s] = endpoints
 	}
 

@@ -77,6 +77,7 @@ func (gw Gateways) ProxyService(g *model.Gateway) *model.Service {
 		return gw.Snapshot.Service(model.GatewayService(g.Ref.ObjectName))
 	}
 
+	// Several Services may share the Gateway's address. Prefer one that has the port of a listener.
 	var proxySvc *model.Service
 	for s := range gw.Snapshot.Services() {
 		listens := func(p model.Port) bool { return len(ListenersOnPort(g, p.Port, p.Protocol)) > 0 }
@@ -181,6 +182,7 @@ func (gw Gateways) ChildRoutes(g model.ObjectName) []*model.Route {
 		gw.routesByGateway = map[model.ObjectName][]*model.Route{}
 		for r := range gw.API.Routes.Values() {
 			for _, p := range r.Parents {
+				// A route may name the same Gateway in several parentRefs, but is listed once.
 				if routes := gw.routesByGateway[p.Gateway]; len(routes) == 0 || routes[len(routes)-1] != r {
 					gw.routesByGateway[p.Gateway] = append(routes, r)
 				}
@@ -198,7 +200,8 @@ func (gw Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination
 	}
 
 	gateways = slices.DeleteFunc(slices.Clone(gateways), func(g *model.Gateway) bool { return scores[g] < minScore })
-	slices.SortStableFunc(gateways, func(g, h *model.Gateway) int { // a public name rarely means an internal Gateway
+	// On equal scores, internal Gateways come last, because a public name rarely means one of them.
+	slices.SortStableFunc(gateways, func(g, h *model.Gateway) int {
 		return cmp.Or(cmp.Compare(scores[h], scores[g]), model.CompareBool(g.IsInternal(), h.IsInternal()))
 	})
 	return gateways

@@ -28,8 +28,9 @@ func (c *Cluster) Ingresses() Ingresses { return Ingresses{c} }
 // instead of a Service.
 const UseAnnotationPort = "use-annotation"
 
-// DiagnoseUnclaimed explains why no controller seems to serve an Ingress. The reason is empty if one does. A missing
-// address in the status is not proof, because some controllers write it only when a flag is set.
+// DiagnoseUnclaimed explains why no controller seems to serve an Ingress. The reason is empty if one does. certain is
+// false if the only evidence is a missing address in the status, because some controllers write the address only when a
+// flag is set.
 func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice []string, certain bool) {
 	if in.FromManifests || len(ing.Addrs)+len(ing.Hostnames) > 0 || (!in.APIOnly && ing.Served) {
 		return "", nil, false
@@ -48,7 +49,7 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 	}
 
 	switch {
-	// The warnings may come from minato, which also warns about classes that do not exist.
+	// Rely on warning Events, unless the class is missing and minato runs here: minato also warns about missing classes.
 	case in.IngressClasses == nil || (len(advice) > 0 && (classExists || in.ProxyService.Name == "")):
 		return "no controller has given it an address", advice, false
 	case len(in.IngressClasses) == 0:
@@ -66,14 +67,14 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
 }
 
-// SingleClassSnapshot returns a snapshot with only the Ingresses of the controller that the destination's URL leads to.
-// Each third-party controller sees only its own Ingresses. An Ingress with an address in its status is the more likely
-// target.
+// SingleClassSnapshot returns a snapshot without the Ingresses of other classes than the one that serves the
+// destination's URL. This is needed because each third-party controller sees only its own Ingresses.
 func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot {
 	if !in.APIOnly || to.URL == nil {
 		return in.Snapshot
 	}
 
+	// If the query names no Ingress, use the first one that has a rule for the host and an address in its status.
 	target := to.Ingress
 	hasHost := func(r model.IngressRule) bool { return r.Host == to.URL.Hostname() }
 	for i := range in.Snapshot.Ingresses() {
@@ -124,6 +125,7 @@ func (c *Cluster) FindServiceNamespace(service string) string {
 
 // SimilarBackendAdvice suggests Services with a name similar to that of a missing one. It returns "" if there are none.
 func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port) string {
+	// A name that differs by a typo wins at once. Otherwise collect names with shared words, preferably with the port.
 	var candidates, withPort []string
 	matchesPort := func(p model.Port) bool { return p.Port == port.Port || (port.Name != "" && p.Name == port.Name) }
 	for s := range in.Snapshot.ServicesInNamespace(name.Namespace) {

@@ -68,6 +68,7 @@ func IsAnnouncedExternally(a *announce.Announcement) bool {
 // they can. certain is false if a route on the network could still make the address reachable.
 func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
+	// An address is stranded if it was reachable until the machine moved to another network.
 	cause, fix, stranded := ipam.ExplainOutsideSubnet(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
 	switch {
 	case stranded:
@@ -83,6 +84,7 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 	if cause != "" {
 		return cause, []string{fix}, false
 	}
+	// MetalLB announces here, and it skips nodes with the label exclude-from-external-load-balancers.
 	if lb.APIOnly && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeByName(a.Node).NoLoadBalancers {
 		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.ExcludedByLabel, a.Addr),
 			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
@@ -216,6 +218,7 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 	switch {
 	case len(routing.UsableEntries()) > 0, config.OtherLoadBalancer != "", lb.NodesUnreadable:
 		return "", nil
+	// Nodes would advertise the address, but all their sessions are down. Show the first one as an example.
 	case len(routing.Entries) > 0:
 		first := routing.Entries[0].Sessions[0]
 		detail := strings.TrimSuffix(first.Peer+": "+first.Reason, ": ")
@@ -227,6 +230,7 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 			bgpNotesOr(config, "create a BGPPeer for the router, in the namespace of the pool")
 	}
 
+	// There are peers, but every node is excluded from advertising the address.
 	var reasons []string
 	for _, n := range routing.Excluded[:min(len(routing.Excluded), explain.MaxAddrs)] {
 		reasons = append(reasons, n.Node+": "+n.Reason)

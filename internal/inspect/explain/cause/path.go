@@ -16,6 +16,7 @@ func DiagnoseLiteralPattern(
 		return finding, ""
 	}
 
+	// Cut the path at the pattern, and drop the "." or "?" before it: "/api/.*" gives "/api/".
 	start = strings.TrimSuffix(strings.TrimSuffix(path[:patternIndex], "?"), ".")
 	prefix := "/" + strings.Trim(start, "/")
 	finding = model.PathLiteral.Findingf("the path %s of %s is no pattern: it is compared literally", path, object)

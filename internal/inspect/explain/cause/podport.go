@@ -21,7 +21,7 @@ type PortState struct {
 	Undeclared       bool     // the doubt is based only on the declared container ports
 	Unprobed         bool     // the doubt is based only on the port of the pod's probes
 	WeakDoubt        bool     // too weak for a finding: the probed port may be only for health checks
-	LoopbackOnly     bool     // the process listens only on the loopback address
+	LoopbackOnly     bool     // a process listens on the port, but at another address, usually loopback
 }
 
 // sortedAlternativePorts returns alternativePorts sorted and without duplicates.
@@ -48,11 +48,13 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 		}
 	}
 
+	// The sockets cannot be read. If a kubelet probe uses the port, a ready pod must be listening there.
 	port := addr.Port()
 	if protocol == model.TCP && pod.HasProbeOnPort(port) {
 		return PortState{Listening: !c.FromManifests && pod.NotReadyReason == ""}
 	}
 
+	// A well-known image listens on its default port. The empty state means that nothing speaks against the port.
 	if imagePort := defaultPortByImage[pod.StockImage]; imagePort != 0 && protocol == model.TCP && !c.FromManifests {
 		if imagePort == port || (imagePort == 80 && port == 443) {
 			return PortState{}
@@ -63,6 +65,7 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 		}
 	}
 
+	// Finally, compare with the declared container ports, ignoring those of Istio's and Linkerd's sidecars.
 	var state PortState
 	var appPorts []model.Port
 	for _, declared := range pod.Ports {
@@ -107,6 +110,7 @@ func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state Por
 		probesRootPath = probesRootPath && probe.Path == "/"
 	}
 
+	// A probed port is no reason for doubt if the pod declares it, the Service targets it, or it is a usual health port.
 	declared := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == probed })
 	if probed == port || declared || len(servicePortsForTarget(s, probed)) > 0 || slices.Contains(healthPorts, probed) {
 		return state
@@ -134,8 +138,10 @@ func portStateFromSockets(
 	var others []string
 	for _, s := range sockets {
 		switch {
+		// The port is right, but the socket is bound to an address that does not accept this connection.
 		case s.Addr.Port() == addr.Port() && s.Protocol == protocol:
 			return PortState{RefusalReason: fmt.Sprintf("the program listens only at %s", s.Addr), LoopbackOnly: true}
+		// Collect likely alternatives: another port of this protocol, or this port with another protocol.
 		case !hostNetwork && !s.Addr.Addr().IsLoopback() && (s.Protocol == protocol || s.Addr.Port() == addr.Port()):
 			others = append(others, fmt.Sprintf("%d/%s", s.Addr.Port(), s.Protocol))
 			state.alternativePorts = append(state.alternativePorts, s.Addr.Port())
@@ -169,6 +175,7 @@ type PortCheck struct {
 func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) PortState {
 	state := cluster.InspectPodPort(&p, addr, pc.Protocol)
 	inconclusive := !state.Listening && !state.isSuspect()
+	// Without other evidence, check whether the pod's probes point at another port.
 	if inconclusive && pc.Protocol == model.TCP && defaultPortByImage[p.StockImage] != addr.Port() {
 		state = portStateFromProbes(pc.Service, &p, addr.Port())
 	}
@@ -192,8 +199,8 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 }
 
 // findAlternativeServicePort describes a Service port that already targets the only port on which pod p listens, or
-// returns "". It applies only if the failing port seems intended as an additional port: its port equals its targetPort,
-// and the working Service port has another number.
+// returns "". It does so only if the failing Service port looks like an intended extra port. That is the case if its
+// port equals its targetPort, and the working Service port has another number.
 func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) string {
 	ports := pc.FirstSuspect.sortedAlternativePorts()
 	failingPorts := servicePortsForTarget(pc.Service, pc.Port)
@@ -257,7 +264,8 @@ func (pc *PortCheck) Advice() string {
 		suggestedPort = fmt.Sprint(alternativePorts[0])
 	}
 
-	for _, other := range alternativePorts { // a client of a headless Service often uses the Service's port
+	// A client of a headless Service often uses the Service's port by mistake. Suggest the targetPort then.
+	for _, other := range alternativePorts {
 		isRequestedPort := func(p model.Port) bool { return p.Port == pc.Port }
 		if pc.Service == nil && slices.ContainsFunc(servicePortsForTarget(pc.RequestedService, other), isRequestedPort) {
 			suggestedPort = fmt.Sprint(other, ", the targetPort")
@@ -278,8 +286,10 @@ func (pc *PortCheck) Advice() string {
 			"to the selector",
 			pc.Service.Selector, cmp.Or(p.Owner, "pod "+p.Name))
 	case pc.alternativeServicePort != "":
-		return fmt.Sprintf("turn on port %d in the program's settings; or, if its port %s is meant, use %s", pc.Port, suggestedPort,
+		return fmt.Sprintf("turn on port %d in the program's settings; or, if its port %s is meant, use %s",
+			pc.Port, suggestedPort,
 			pc.alternativeServicePort)
+	// The program listens on this port number, so only the protocol can be wrong.
 	case slices.Contains(alternativePorts, pc.Port):
 		return "use the same protocol as the program, for the connection and in the Service"
 	case pc.Service != nil && refusesDeclaredPort:
@@ -291,7 +301,8 @@ func (pc *PortCheck) Advice() string {
 		return fmt.Sprintf("the pod declares port %d, so turn that on in the program's settings; or connect to %s", pc.Port,
 			suggestedPort)
 	}
-	return fmt.Sprintf("change the port of the connection to %s; only the address of a Service translates ports", suggestedPort)
+	return fmt.Sprintf("change the port of the connection to %s; only the address of a Service translates ports",
+		suggestedPort)
 }
 
 // PodLookup returns a function that finds pods by "namespace/name". The pods of Service s are fetched in one request;

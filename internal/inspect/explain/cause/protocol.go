@@ -18,7 +18,7 @@ type protocolHint struct {
 }
 
 // DiagnoseProtocol reports a backend port that expects a different protocol than hop sends. The finding is empty
-// otherwise. s and p may be nil.
+// otherwise. certain is false if the mismatch is only likely. s and p may be nil.
 func DiagnoseProtocol(
 	hop explain.Hop, s *model.Service, p *model.Pod, port uint16,
 ) (finding model.Finding, certain bool) {
@@ -40,6 +40,7 @@ func DiagnoseProtocol(
 		return e.protocol == hop.Protocol || (e.protocol != explain.TLS && fitsAnyCleartext)
 	}
 
+	// The first hint is the strongest. Weaker hints can overrule it only if it is not certain.
 	e := hints[0]
 	if isCompatible(e) || (!e.certain && slices.ContainsFunc(hints, isCompatible)) {
 		return finding, false
@@ -123,6 +124,7 @@ func hintsFromAppProtocol(ports []model.Port) (hints []protocolHint) {
 			certain := protocol != explain.H2C && len(ports) == 1
 			hints = append(hints, protocolHint{protocol: protocol, evidence: "appProtocol " + p.AppProtocol, certain: certain})
 		}
+		// gRPC may also run over TLS, so add a second hint that accepts TLS.
 		if strings.EqualFold(p.AppProtocol, "grpc") {
 			hints = append(hints, protocolHint{protocol: explain.TLS})
 		}

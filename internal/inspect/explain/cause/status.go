@@ -75,12 +75,14 @@ func (cs Conditions) ListenerConditions(
 // InvalidParametersFix is the fix for a Gateway or GatewayClass with unusable parameters.
 const InvalidParametersFix = "create or correct the ConfigMap with the parameters"
 
-// DiagnoseGatewayStatus says why a Gateway may not be served; empty if it seems to be.
+// DiagnoseGatewayStatus says why a Gateway may not be served. The reason is empty if it seems to be. certain is false
+// if the Gateway may work despite the reason.
 func (cs Conditions) DiagnoseGatewayStatus(g *model.Gateway) (reason string, advice []string, certain bool) {
 	if reason, advice = cs.DiagnoseMissingClass(g); reason != "" {
 		return reason, advice, true
 	}
 
+	// Check the conditions that minato computes first, and then those that the Gateway's controller has written.
 	if c, ok := g.Conditions.Get(model.Accepted); ok && !c.True && c.Reason != "ListenersNotValid" {
 		if c.Reason == "InvalidParameters" && g.Parameters != nil {
 			advice = []string{InvalidParametersFix}

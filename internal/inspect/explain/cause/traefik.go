@@ -61,6 +61,7 @@ func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 			Matches:       req.evaluateMatcher(r.Match),
 			UnknownReason: "minato evaluates only Host, Path and PathPrefix",
 		}
+		// A TCP route can at most be "unknown" for a URL. Tristate values are ordered: No < Unknown < Yes.
 		if r.Ref.Kind != facts.KindIngressRoute {
 			c.Matches = min(netpol.Unknown, netpol.FromBool(t.tcpRouteTakesConnection(r, u, req.host)))
 			c.UnknownReason = "it may take the connection before HTTP"
@@ -74,6 +75,7 @@ func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 		}
 	}
 
+	// TCP routes come first, because their kind sorts after "IngressRoute". Within a kind, the higher priority wins.
 	slices.SortStableFunc(candidates, func(a, b TraefikCandidate) int {
 		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
 	})
@@ -103,10 +105,12 @@ func matchesEntryPoint(r *facts.TraefikRoute, u *url.URL) (result netpol.Tristat
 		if name == entryPoint && cmp.Or(u.Port(), port) == port {
 			return netpol.Yes
 		}
+		// The port may be mapped differently, or belong to a custom entry point.
 		if name == entryPoint || (name != "web" && name != "websecure") {
 			result = netpol.Unknown
 		}
 	}
+	// A route without entry points listens on all of them.
 	return max(result, netpol.FromBool(len(r.EntryPoints) == 0))
 }
 
@@ -133,11 +137,12 @@ type traefikRequest struct{ host, path string }
 func (r traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate {
 	switch m.Name {
 	case "!":
-		return netpol.Yes - r.evaluateMatcher(m.Parts[0])
+		return netpol.Yes - r.evaluateMatcher(m.Parts[0]) // swaps Yes and No, and keeps Unknown
 	case "&&":
 		return min(r.evaluateMatcher(m.Parts[0]), r.evaluateMatcher(m.Parts[1]))
 	}
 
+	// What remains is an OR: of the parts of "||", or of a function's arguments.
 	result := netpol.No
 	for _, part := range m.Parts {
 		result = max(result, r.evaluateMatcher(part))
@@ -153,7 +158,7 @@ func (r traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate 
 // request out, because Traefik 2 interprets it differently and has templates in braces.
 func (r traefikRequest) evaluateFunction(function, value string) netpol.Tristate {
 	switch {
-	case traefikTemplatePattern.MatchString(value), value == "*":
+	case traefikTemplatePattern.MatchString(value), value == "*": // not evaluated, so unknown
 	case function == "host":
 		return netpol.FromBool(matchesTraefikHost(value, r.host))
 	case function == "path":
@@ -232,6 +237,7 @@ func (t Traefik) BackendPort(
 		}
 		problem.Finding = model.BackendMissing.Finding("there is no Service "+b.Service.String(), fix)
 	default:
+		// Find the port by number or name. If several match, prefer the one with the route's protocol.
 		for i, p := range s.Ports {
 			if p.Port == b.Port || (b.PortName != "" && p.Name == b.PortName) {
 				port = &s.Ports[i]

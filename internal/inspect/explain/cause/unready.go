@@ -12,7 +12,7 @@ import (
 // reportUnreadyPods adds advice on why pods are not ready, once for each distinct reason. Only the first unready pod is
 // examined in depth.
 func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
-	seenReasons := map[string]bool{"": true}
+	seenReasons := map[string]bool{"": true} // ready pods have no reason, so this entry skips them
 	for _, p := range pods {
 		if seenReasons[p.NotReadyReason] || len(seenReasons) > explain.MaxAdvice {
 			continue
@@ -32,7 +32,7 @@ func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
 		}
 
 		switch {
-		case fix != "":
+		case fix != "": // the probe's port is wrong, and that fix takes precedence
 		case p.CrashedContainer != "":
 			fix = fmt.Sprintf("run `kubectl -n %s logs %s -c %s` to see why", p.Namespace, p.Name, p.CrashedContainer)
 		case p.FailingProbe.Path != "":

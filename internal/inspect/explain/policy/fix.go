@@ -30,6 +30,7 @@ func (fb *fixBuilder) refuse(format string, args ...any) {
 // addRules adds the rules that allow one denied direction of a flow, or records why no safe rule exists.
 func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 	views := eval.viewsToAllow
+	// Only the peer is needed, so the Connection is a throwaway.
 	peer, _ := eval.remotePeer(new(netpol.Connection))
 	switch {
 	case fb.usesCilium() && peer.Pod == nil:
@@ -53,6 +54,7 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 
 		otherNames, labels := fb.otherDeniedWorkloads(v, eval, f.protocol)
 		collision := fb.policyBuilder.Add(eval.direction, c, denied, labels...)
+		// The new rule selects the client by its labels. Refuse the fix if they are unknown, or may match other pods.
 		switch {
 		case v.from.pod != nil && !v.from.Pod.Labels.HasStableLabel():
 			fb.refuse("give %s a label: without one, a rule for it would also hold for other pods", v.from.name)
@@ -60,7 +62,7 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 			fb.refuse("add a rule for the labels of %s, which are not known here", v.from.name)
 		case v.from.pod != nil && len(fb.podsIn(v.from.pod.Namespace)) == 0:
 			fb.refuse(cannotListPodsAdvice, v.from.pod.Namespace)
-		case collision >= 0:
+		case collision >= 0: // the index of a workload that the labels cannot tell apart from the client
 			fb.refuse("give %s a label of its own: a rule for its labels would also hold for %s",
 				v.from.name, otherNames[collision])
 		}
@@ -117,13 +119,14 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []view {
 	fromOutside := f.from.Pod == nil && f.from.node == ""
 	sourceReplaced := eval.from.isNode() && (!f.from.isNode() || eval.from.node != f.from.node)
 
-	// The address of a load balancer may move away from the backend's node.
+	// Even if the connection enters at the backend's node now, the load balancer address may move to another node.
 	entryMayMove := fromOutside && f.masqueraded && !f.viaNodePort && fb.hasMultipleNodes()
 	hidesExternalClient := (sourceReplaced || entryMayMove) && fromOutside && f.externalService != nil
 
 	switch {
 	case f.viaRoute, hidesExternalClient && len(f.externalService.Shares) > 0:
 		fb.refuse("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local", noNarrowRule)
+	// With externalTrafficPolicy Local the pods would see the client's own address, so allow that address.
 	case hidesExternalClient:
 		fb.needsLocalPolicy = f.externalService.Name.String()
 		views = []view{{from: f.from, to: eval.to, port: eval.port}}
@@ -133,12 +136,14 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []view {
 		fb.refuse("%s that it masquerades", noNarrowRule)
 	case eval.from.isNode() && len(fb.podsIn(eval.to.Pod.Namespace)) == 0:
 		fb.refuse(cannotListPodsAdvice, eval.to.Pod.Namespace)
+	// The client is the node itself. Allowing its address would also admit every client that it masquerades.
 	case eval.from.isNode():
 		if s := fb.findMasqueradingService(eval.to, eval.port, f.protocol); s != nil {
 			fb.refuse("%s of Service %s too", noNarrowRule, s.Name)
 		}
 	}
 
+	// A rule can name the client only if it is a pod in a known namespace, or has a single known address.
 	from := views[0].from
 	switch {
 	case from.Pod != nil && from.Pod.Namespace == "":

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"slices"
 
 	"minato/internal/inspect/explain"
 	"minato/internal/model"
@@ -38,11 +37,13 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 	}
 	f.toAPIServer = r.Service == "default/kubernetes"
 	f.viaNodePort = r.Kind == model.NodePort.String()
+	// Manifests do not say where the API server runs, so it may have any address.
 	if p.FromManifests && f.toAPIServer {
 		f.to = flowPeer{Endpoint: netpol.Endpoint{Addrs: anyAddr(backend.Addr.Addr().Is6())}, name: "the API server"}
 	}
 
 	f.to.Entities.APIServer = netpol.FromBool(f.toAPIServer)
+	// For a host that is no Service and no alias, keep the name, which Cilium's toFQDNs rules can match.
 	if r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
 		f.to.Name = r.Lookup.Name
 	}
@@ -50,6 +51,7 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 		f.externalService = p.Snapshot.Service(explain.ParseObjectName(r.Service))
 	}
 
+	// The backend's address differs from the requested one, so a node translates the destination.
 	if r.Node != "" && r.Addr != backend.Addr {
 		f.originalDest = r.Addr
 		if !from.isAPIServer { // the API server's flows are evaluated once for each place where it may run
@@ -68,8 +70,9 @@ func (f flow) isTranslatedRemotely() bool {
 	return f.natNode != "" && f.from.node != "" && f.natNode != f.from.node
 }
 
-// view is a flow as a policy engine may see it; engines differ in whether they filter before or after NAT. The first
-// view of a flow is that of an engine that filters forwarded packets alongside kube-proxy, as kube-router does.
+// view is a flow as one policy engine may see it. Engines differ in whether they filter before or after NAT. The first
+// view of a flow is the most likely one: that of an engine that filters forwarded packets alongside kube-proxy, as
+// kube-router does.
 type view struct {
 	from, to   flowPeer
 	port       uint16
@@ -83,6 +86,7 @@ func (p *policyCheck) egressViews(f flow) []view {
 	if p.usesCilium() {
 		return views
 	}
+	// The packet leaves the client's node untranslated, so the most likely view has the other node as destination.
 	if f.isTranslatedRemotely() {
 		views[0].condition = "the pod network translates the NodePorts of other nodes at the client"
 		natNode := p.nodePeerAt(f.natNode, f.originalDest.Addr())
@@ -110,6 +114,7 @@ func (e *Evaluator) ingressViews(fl flow) (views []view) {
 		views = append(views, view{from: from, to: fl.to, port: fl.port, condition: when})
 	}
 
+	// addNode adds a node as the source. Its tunnel address is certain with flannel's VXLAN, and else a second view.
 	addNode := func(from flowPeer) {
 		tunnel, network, ok := e.tunnelPeer(from.node, ipv6)
 		if ok && e.cluster.FlannelVXLAN[from.node] {
@@ -126,13 +131,16 @@ func (e *Evaluator) ingressViews(fl flow) (views []view) {
 	}
 
 	switch {
+	// Cilium keeps the client's identity across SNAT, and always allows the pod's own node.
 	case e.usesCilium() && (!fl.from.isNode() || fl.from.node != fl.to.node || e.cluster.FromManifests):
 		return []view{{from: fl.from, to: fl.to, port: fl.port}}
 	case e.usesCilium():
 		return nil
+	// Another node masquerades the connection, so that node appears as the source.
 	case fl.masqueraded && fl.natNode != fl.to.node:
 		addNode(e.nodePeer(fl.natNode, ipv6))
 		add(fl.from, "the pod network keeps the client's identity when it masquerades")
+	// A pod connects to another node's NodePort, and its own node usually masquerades that.
 	case fl.isTranslatedRemotely() && fl.from.Pod != nil:
 		add(e.nodePeer(fl.from.node, ipv6), "")
 		add(fl.from, "the pod network does not masquerade the connections of pods to other nodes")
@@ -142,6 +150,7 @@ func (e *Evaluator) ingressViews(fl flow) (views []view) {
 		addNode(fl.from)
 	default:
 		add(fl.from, "")
+		// An external client may also enter at another node, which then appears as the source.
 		n := e.cluster.Snapshot.NodeByName(fl.natNode)
 		if n != nil && fl.masqueraded && fl.from.node == "" && !fl.viaNodePort {
 			add(flowPeer{Endpoint: netpol.Endpoint{Addrs: hostPrefix(n.Addr(ipv6))}},
@@ -194,6 +203,7 @@ func (p *policyCheck) evaluateDirection(
 	if eval.Allowed == netpol.Unknown || len(eval.Policies) == 0 {
 		return eval
 	}
+	// The engine is known, or BulkMode needs no details, so skip the comparison of engines.
 	if p.PolicyEngine != nil || p.usesCilium() || p.BulkMode {
 		eval.viewsToAllow = views[:1]
 		return eval
@@ -211,6 +221,7 @@ func (p *policyCheck) evaluateDirection(
 		if allowed != eval.Allowed && allowed != netpol.Unknown {
 			eval.doubts = append(eval.doubts, fmt.Sprintf("if %s, the engine %s", v.condition, opposite))
 		}
+		// A suggested policy covers only the first view and the view with the tunnel address.
 		if i > 0 && !v.fromTunnel {
 			continue
 		}
@@ -236,6 +247,7 @@ func (ev evaluation) remotePeer(c *netpol.Connection) (flowPeer, *netpol.Endpoin
 
 // addIPBlockDoubts records the cases in which engines treat the addresses of pods and nodes differently.
 func (ev *evaluation) addIPBlockDoubts(protocol model.Protocol) {
+	// Make a copy of the connection without the peer's address, to see whether only an ipBlock allows it.
 	c := ev.connection(protocol)
 	peer, end := ev.remotePeer(&c)
 	end.Addrs = netip.Prefix{}
@@ -286,6 +298,7 @@ func (d *denial) diagnosis() model.Finding {
 // evaluateFlow evaluates egress and ingress for a flow, and records the decisions. It returns nil unless one of them
 // denies the connection.
 func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
+	// In a hairpin connection, a pod reaches itself.
 	isHairpin := f.from.Pod != nil && f.from.name == f.to.name && !f.isTranslatedRemotely()
 	if isHairpin && (f.natNode == "" || p.PolicyEngine != nil) {
 		return nil // the packets stay in the pod, or minato's engine allows hairpin traffic
@@ -298,6 +311,7 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 	p.noteHostNetworkPolicies(f)
 
 	for i, eval := range directions {
+		// directions[1-i] is the opposite direction. Engines disagree on a hairpin that is denied in only one.
 		if isHairpin && eval.Allowed == netpol.No && directions[1-i].Allowed != netpol.No {
 			eval.Allowed = netpol.Unknown
 			eval.doubts = append(eval.doubts, "the pod reaches itself through the Service: some "+
@@ -319,6 +333,7 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 			})
 		}
 
+		// The first denied direction provides the reason. Both provide evaluations and hints.
 		if d == nil {
 			d = &denial{
 				flow:      f,
@@ -335,6 +350,7 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 
 // noteHostNetworkPolicies reports the policies that would block a flow if they applied to pods with hostNetwork.
 func (p *policyCheck) noteHostNetworkPolicies(f flow) {
+	// Check the client's egress policies (i is 0), and then the backend's ingress policies (i is 1).
 	for i, end := range []flowPeer{f.from, f.to} {
 		if end.asRegularPod == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.usesCilium() {
 			continue
@@ -368,8 +384,8 @@ func (ev evaluation) denialReason(protocol model.Protocol) string {
 const apiServerNotAllowed = "no rule allows the address of the API server, " +
 	"which no podSelector or namespaceSelector matches"
 
-// findMistakes looks for the reason why a rule misses a flow, such as naming the port or address from before NAT. It
-// returns hints for the user. A hint also counts as the mistake if the flow would otherwise be allowed.
+// findMistakes looks for the reason why no rule matches a denied flow, such as a rule with the port or address from
+// before NAT. hints are notes for the user. mistake is the most likely cause, and is empty if none is found.
 func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Finding) {
 	decide := func(from, to netpol.Endpoint, port uint16) netpol.Tristate {
 		return netpol.Decide(eval.policies, eval.direction,
@@ -380,6 +396,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 	to := eval.to.endpointSeenFrom(eval.from)
 	originalTo := netpol.Endpoint{Addrs: hostPrefix(f.originalDest.Addr())}
 	originalPort := f.originalDest.Port()
+	// The backend sees a node in place of the client. That is the mistake if the client itself may be allowed.
 	if eval.direction == netpol.Ingress && eval.from.isNode() && (f.from.Pod != nil || eval.from.node != f.from.node) {
 		hints = append(hints, fmt.Sprintf("the connection is masqueraded, so NetworkPolicies see %s as its source, not "+
 			"the client", eval.from.name))
@@ -395,6 +412,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 		hints = append(hints, hint)
 	}
 
+	// Test whether a rule would match the port or the address from before NAT.
 	var mismatch model.Finding
 	switch {
 	case originalPort != 0 && decide(from, to, originalPort) == netpol.Yes:
@@ -407,7 +425,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 		mismatch.Fix = fmt.Sprintf("change port %d to %d in that rule", originalPort, eval.port)
 	case f.from.isAPIServer:
 		return hints, model.Finding{Text: apiServerNotAllowed}
-	case eval.direction != netpol.Egress:
+	case eval.direction != netpol.Egress: // the remaining mistakes occur only in egress rules
 	case f.natNode != "" && decide(from, originalTo, originalPort) == netpol.Yes:
 		mismatch.Text = fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the backend's address",
 			f.originalDest.Addr())
@@ -429,70 +447,4 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 		eval.diagnoseWrongLabelKey(f.protocol),
 		eval.diagnoseMisspelledPeer(f.protocol),
 	)
-}
-
-// recordDecision adds an evaluation to the report, unless no policy selects the pod. Backends with the same decision
-// share one entry.
-func (p *policyCheck) recordDecision(step string, eval evaluation, protocol model.Protocol) {
-	if len(eval.Policies) == 0 || p.BulkMode {
-		return
-	}
-
-	decision := explain.PolicyDecision{
-		Step:         step,
-		Direction:    string(eval.direction),
-		From:         eval.from.name,
-		Port:         eval.port,
-		Protocol:     protocol.String(),
-		Policies:     policyNames(eval.Policies),
-		PoliciesText: describePolicies(eval.Policies),
-		Doubts:       eval.doubts,
-		Verdict: map[netpol.Tristate]string{
-			netpol.Yes:     explain.PolicyAllowed,
-			netpol.No:      explain.PolicyDenied,
-			netpol.Unknown: explain.PolicyUnknown,
-		}[eval.Allowed],
-	}
-
-	key := fmt.Sprintf("%#v", decision)
-	i, ok := p.decisionIndex[key]
-	if !ok {
-		for _, policy := range eval.Policies {
-			decision.Rules = append(decision.Rules, netpol.DescribeRules(policy, eval.direction)...)
-		}
-		i = len(p.report.Decisions)
-		p.decisionIndex[key] = i
-		p.report.Decisions = append(p.report.Decisions, decision)
-	}
-
-	entry := &p.report.Decisions[i]
-	if len(entry.To) == 0 || entry.To[len(entry.To)-1] != eval.to.name {
-		entry.To = append(entry.To, eval.to.name)
-		entry.DeniedPackets += p.deniedPackets(eval, protocol)
-	}
-}
-
-// policyNames returns the sorted names of policies, without duplicates. Only third-party policies include their kind.
-func policyNames(policies []model.NetworkPolicy) (names []string) {
-	for _, p := range policies {
-		names = append(names, p.Namespace+"/"+p.Name)
-		if p.Kind != "" {
-			names[len(names)-1] = p.Ref().String()
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
-// describePolicies names policies for use in a sentence, including their kind.
-func describePolicies(policies []model.NetworkPolicy) string {
-	names := policyNames(policies)
-	switch {
-	case len(names) == 1:
-		return policies[0].Ref().String()
-	case slices.ContainsFunc(policies, func(p model.NetworkPolicy) bool { return p.Kind != "" }):
-		return "the policies " + explain.JoinFirst(names, ", ")
-	default:
-		return "NetworkPolicies " + explain.JoinFirst(names, ", ")
-	}
 }

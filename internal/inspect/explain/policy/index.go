@@ -49,6 +49,7 @@ func (e *Evaluator) candidatePolicies(pod *netpol.Pod) (candidates []model.Netwo
 		return policies
 	}
 
+	// Collect the policies that require no label (the zero key), and those indexed under one of the pod's labels.
 	index := e.policyIndexIn(pod.Namespace)
 	positions := slices.Clone(index[[2]string{}])
 	for key, value := range pod.Labels.Known {

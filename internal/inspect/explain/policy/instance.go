@@ -82,6 +82,7 @@ func (ev evaluation) virtualPodHint() string {
 
 	hint := fmt.Sprintf("for NetworkPolicies, %s is %s", strings.TrimSuffix(peer.name, " of "+peer.node),
 		strings.Join(slices.Compact(pods), ", and also "))
+	// If a rule misses one of the server's aliases only because of namespace labels, name those labels.
 	for _, pod := range peer.Aliases {
 		if missing := netpol.MissingLabels(ev.Policies, ev.direction, pod); missing != "" {
 			return fmt.Sprintf("%s; a rule would select it if namespace %s had the labels %s", hint, pod.Namespace, missing)

@@ -60,6 +60,7 @@ func (e *Evaluator) findWrongNamespaceLabels(p model.NetworkPolicy, d netpol.Dir
 			Field:  fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, misnamed.Rule, d.PeerField(), misnamed.Peer),
 		}
 
+		// It is no mistake if the namespace has the label, another peer selects it, or another namespace has the label.
 		switch {
 		case labels.Known[misnamed.Label] == misnamed.Namespace,
 			slices.ContainsFunc(rules[misnamed.Rule].Peers, selectsNamespace):
@@ -105,6 +106,7 @@ func (ev evaluation) diagnoseNamespaceLabel(protocol model.Protocol) (finding mo
 					continue
 				}
 
+				// Give a copy of the pod the missing namespace label, and decide again. peer points into c.
 				labelled := *pod
 				labelled.NamespaceLabels.Known = maps.Clone(pod.NamespaceLabels.Known)
 				labelled.NamespaceLabels.Known[misnamed.Label] = misnamed.Namespace
@@ -131,6 +133,7 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 	labels := peer.Pod.Labels.Known
 	keys := slices.Sorted(maps.Keys(labels))
 	for _, r := range netpol.PodRequirements(ev.Policies, ev.direction) {
+		// Find a label of the pod with a value that the rule wants. "true" is too common to mean anything.
 		i := slices.IndexFunc(keys, func(key string) bool {
 			return labels[key] != "true" && slices.Contains(r.Values, labels[key])
 		})
@@ -138,6 +141,7 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 			continue
 		}
 
+		// Give a copy of the pod that value under the rule's key, and decide again. peer points into c.
 		pod.Labels.Known = maps.Clone(labels)
 		peer.Pod = &pod
 		pod.Labels.Known[r.Key] = labels[keys[i]]
@@ -162,6 +166,7 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 	servers := e.dnsServers()
 	for _, pod := range e.workloadsIn(namespace) {
 		eval := evaluation{direction: netpol.Egress, policies: e.candidatePolicies(e.podPeer(&pod).Pod)}
+		// mayReach also stores its decision in eval, which the checks below read.
 		mayReach := func(server view) bool {
 			eval.view = server
 			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
@@ -170,6 +175,7 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != ""
 		}
 
+		// Skip pods that do not use the cluster's DNS, or that may reach one of its servers.
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, mayReach) {
 			continue
 		}

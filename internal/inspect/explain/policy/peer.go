@@ -18,14 +18,15 @@ import (
 // flowPeer is the client or the server of a flow, with the attributes that NetworkPolicies can match.
 type flowPeer struct {
 	netpol.Endpoint
-	name         string
-	node         string     // empty outside the cluster
-	pod          *model.Pod // nil if the peer is not a pod, or the pod is unknown
-	asRegularPod *flowPeer  // set for a hostNetwork pod, which counts as its node: the same pod without hostNetwork
+	name string
+	node string     // empty outside the cluster
+	pod  *model.Pod // nil if the peer is not a pod, or the pod is unknown
+	// asRegularPod is set for a hostNetwork pod, which counts as its node. It is the same pod without hostNetwork.
+	asRegularPod *flowPeer
 
 	isVirtual   bool // a built-in server; see netpol.VirtualPod
 	isAPIServer bool
-	isAnyClient bool // represents every client that Pod does not rule out
+	isAnyClient bool // stands for every client, except pods that the Pod field rules out
 	isAnyPod    bool // represents all pods of its namespace
 }
 
@@ -269,7 +270,7 @@ func (e *Evaluator) withAddress(p flowPeer, ipv6 bool) flowPeer {
 		p.Addrs = e.clusterPrefix(p.pod.AddrOfFamily(ipv6), ipv6)
 	case p.isNode() && n != nil:
 		p.Addrs = e.clusterPrefix(n.Addr(ipv6), ipv6)
-	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6:
+	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6: // keep the address that p already has
 	case p.Pod != nil && hasRange:
 		p.Addrs = cidr
 	default:
@@ -364,6 +365,7 @@ func (e *Evaluator) proxyHosts(r *explain.Result) (hosts []flowPeer) {
 	switch {
 	case len(hosts) > 0:
 		return hosts
+	// minato's own proxy runs on the node that the connection has reached.
 	case r.Node != "" && (!e.cluster.APIOnly || e.cluster.PolicyEngine != nil):
 		return []flowPeer{{name: "node " + r.Node, node: r.Node}}
 	case e.isProxiedByCilium(r):
@@ -415,6 +417,7 @@ func (p flowPeer) meshName() string {
 		}
 	}
 
+	// No sidecar is visible, so check the labels that request a mesh. A pod's label overrides its namespace's.
 	label := func(key string) string { return cmp.Or(p.Pod.Labels.Known[key], p.Pod.NamespaceLabels.Known[key]) }
 	inject := p.Pod.Labels.Known["sidecar.istio.io/inject"]
 	hasIstioLabel := label("istio-injection") == "enabled" || label("istio.io/rev") != ""

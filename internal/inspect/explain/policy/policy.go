@@ -51,6 +51,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 	}
 
 	p.fix.Evaluator = e
+	// The kernel's denials are read on first use. deniedPackets checks that Denials is set before it calls this.
 	p.kernelDenials = sync.OnceValue(func() []netpol.Denial {
 		denials, _ := p.Denials()
 		return denials
@@ -58,6 +59,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 
 	client := p.clientPeer(r.From)
 	reached := r.Verdict == explain.Delivered || r.HTTP != nil
+	// Check the DNS queries only if the client has sent any to the cluster's DNS.
 	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.ExternalName != "") && l.Resolver != "" {
 		p.checkDNS(client)
 	}
@@ -97,11 +99,13 @@ func (p *policyCheck) checkDNS(client flowPeer) {
 	case len(udpDenials) < len(udpFlows):
 		p.result.Notef("%ssome DNS queries have to be repeated: %s", p.hypotheticalPrefix(), udpDenials[0].reason)
 	default:
+		// No server is reachable. Keep any earlier failure as a note, because the verdict is about to change.
 		if p.PoliciesEnforced && p.result.Verdict != explain.Delivered {
 			p.result.Notef("with DNS, the verdict would be %s", p.result.Headline())
 		}
 		udpDenials[0].mistake.Code = model.PolicyBlocksDNS
-		p.blockConnection(explain.NoSuchName, "the client cannot reach the cluster's DNS: "+udpDenials[0].reason, udpDenials[0])
+		p.blockConnection(explain.NoSuchName, "the client cannot reach the cluster's DNS: "+udpDenials[0].reason,
+			udpDenials[0])
 	}
 	p.suggestFixes(append(udpDenials, tcpDenials...))
 }
@@ -114,6 +118,7 @@ func (p *policyCheck) evaluateDNSFlows(from flowPeer, protocol model.Protocol) (
 		return nil // the usual case, which needs no list of pods
 	}
 
+	// There are no DNS pods to trace to. Use the built-in server of `minato up`, or assume kubeadm's pods.
 	if svc == nil || len(svc.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
 		f := flow{from: p.withAddress(from, false), to: p.assumedDNSPeer(), port: 53, protocol: protocol}
 		if svc != nil && len(svc.ClusterIPs) > 0 && p.PolicyEngine != nil {
@@ -163,7 +168,7 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 		return
 	}
 
-	// The API server may run in several places. A denial for one of the others is only a doubt.
+	// The API server may connect from several origins, and the first was checked above. A denial for another is a doubt.
 	for _, other := range p.APIServerOrigins()[1:] {
 		for _, b := range backends {
 			f := p.newFlow(p.clientPeer(other), p.result, b, p.protocol)
@@ -217,8 +222,8 @@ func (p *policyCheck) checkProxyFlows(req *explain.Request) {
 		})
 }
 
-// checkBackends marks the backends that no client can reach, and sets the verdict to failure if none is left. evaluate
-// returns one entry per client, which is nil if that client is not denied.
+// checkBackends marks the backends that no client can reach. If none is left, it sets the verdict to failure, and
+// starts the reason with prefix. evaluate returns one entry per client, which is nil if that client is not denied.
 func (p *policyCheck) checkBackends(backends []explain.Backend, failure explain.Verdict, prefix string,
 	evaluate func(explain.Backend) []*denial) {
 	var firstDenial *denial
@@ -339,6 +344,7 @@ func (p *policyCheck) finishReport() {
 		p.noteFailClosedPolicies()
 	}
 
+	// If policies are not enforced, only mention an undecided policy, and only if no fix is suggested.
 	if !p.PoliciesEnforced {
 		hasFixOrReason := p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy != ""
 		if !hasFixOrReason && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.IsUnknown) {
@@ -377,6 +383,7 @@ func (p *policyCheck) addFixAdvice(advice string) {
 		p.result.Advise("to allow the connection%s, %s", where, advice)
 	}
 
+	// Update Fix, unless it already corrects a rule and the advice only says that no safe policy exists.
 	d := p.rootDenial
 	switch {
 	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):

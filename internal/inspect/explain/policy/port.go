@@ -45,6 +45,7 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 
 	e.preferPodsOf(s)
 	var backends []view
+	// Leave p.backends empty, which disables all checks, if any backend is no pod or is selected by no policy.
 	for b := range s.Backends(port.Name, port.Protocol) {
 		if b.Pod == "" || b.Addr.Port() == 0 {
 			return p
@@ -152,6 +153,7 @@ func anyForeignClient() flowPeer {
 // such pods may appear later, for example from a CronJob, so there it also requires an existing pod with a similar
 // label.
 func (p ServicePort) DeniesExistingPods() Outage {
+	// Continue only if the policies deny all clients outside the Service's namespace.
 	if p.explainIfClientDenied(anyForeignClient()) == "" {
 		return Outage{}
 	}
@@ -226,6 +228,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 		}
 		for i, origin := range p.cluster.APIServerOrigins() {
 			if because := p.explainIfClientDenied(p.clientPeer(origin)); because != "" {
+				// The outage is certain only for the most likely origin, and for a webhook that is not optional.
 				return newOutage(model.PolicyBlocksWebhook, i == 0 && !hook.Optional,
 					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.clientPeer(origin).name, hook.Name,
 						p.targetPort(), because),
@@ -253,6 +256,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 		fix = localPolicyAdvice(p.service.Name.String()) + ", and " + fix
 	}
 
+	// The zero flowPeer stands for any address outside the cluster.
 	if because := p.explainIfClientDenied(flowPeer{}); because != "" {
 		return newOutage(model.PolicyBlocksOutside, routed || len(p.service.Ports) == 1,
 			"no client outside of the cluster may connect to "+p.describeTarget()+because, fix)
@@ -261,6 +265,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 		return Outage{}
 	}
 
+	// Some external client is allowed. But a masqueraded client has its entry node's address, which may be denied.
 	because := p.explainIfDenied(func(v view) netpol.Decision {
 		for n := range p.cluster.Snapshot.Nodes() { // checking one other node is enough
 			if n.Name != v.to.node {

@@ -48,7 +48,7 @@ func findMisspelledLabel(s model.Selector, labels map[string]string) string {
 
 	key, value := missed[0][0], missed[0][1]
 	for _, k := range slices.Sorted(maps.Keys(labels)) {
-		// such as v1 and v2, which is not a typo
+		// Values that differ only in a number, such as v1 and v2, are not a typo.
 		numbered := strings.Trim(labels[k], "0123456789") == strings.Trim(value, "0123456789")
 		if (k == key && typo.IsSimilar(labels[k], value) && !numbered) || (labels[k] == value && typo.IsSimilar(k, key)) {
 			return k + "=" + labels[k]
@@ -114,6 +114,7 @@ func (e *Evaluator) diagnoseUnmatchedPolicy(d netpol.Direction, subject *netpol.
 
 	e.cluster.ChargeSearchBudget(len(policies))
 	for _, p := range policies {
+		// Clear the selector in this copy of the policy, so that it selects every pod, and test whether that helps.
 		selector := p.Pods
 		p.Pods = nil
 		if p.Namespace == "" || !subject.Labels.Complete || !allows([]model.NetworkPolicy{p}) {
@@ -125,6 +126,7 @@ func (e *Evaluator) diagnoseUnmatchedPolicy(d netpol.Direction, subject *netpol.
 			continue
 		}
 		nearMatch, matchesNone := e.findNearMatch(selector, p.Namespace)
+		// Do not blame the policy if its selector more closely resembles the labels of another workload.
 		if matchesNone && (similarLabel != "" || nearMatch == "") {
 			return model.PolicyMismatch.Findingf("%s would allow it, but its selector %s matches no pod", p.Ref(), selector).
 				Fixf("change the selector of %s to a label of the pod: %s", p.Ref(), cmp.Or(similarLabel, subject.Labels.String()))

@@ -60,7 +60,8 @@ func (e *Evaluator) isProxiedByCilium(r *explain.Result) bool {
 	return e.usesCilium() && strings.Contains(class, "cilium")
 }
 
-// endpointSeenFrom returns p's endpoint with its Cilium entities, as the engine on the node of other sees them.
+// endpointSeenFrom returns p's endpoint, with the Cilium entities (world, host, remote-node and so on) that p belongs
+// to. The entities are relative to the node of the other peer. Tristate values are ordered: No < Unknown < Yes.
 func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	const unknown = netpol.Unknown
 	endpoint := p.Endpoint
@@ -81,6 +82,7 @@ func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	case p.Entities.Ingress == netpol.Yes:
 		entities.Ingress = netpol.Yes
 	case p.Pod != nil:
+		// A pod without a known namespace stands for an unidentified proxy, which may be Cilium's ingress.
 		entities.Ingress = min(unknown, netpol.FromBool(p.Pod.Namespace == ""))
 	case p.isNode() && p.Addrs.IsSingleIP() && other.node != "":
 		entities.Node = netpol.Yes
@@ -138,6 +140,7 @@ func (p *policyCheck) noteThirdPartyPolicies(reached bool) {
 			kinds[0]).Fixf("use an account that may, or try --probe"))
 	}
 
+	// Under `minato up`, name one ignored policy: of the client's namespace, the Service's, or the whole cluster ("").
 	for _, namespace := range []string{p.result.From.Namespace, explain.ParseObjectName(p.result.Service).Namespace, ""} {
 		if policies := p.ThirdParty.Policies[namespace]; p.IsInstance && len(policies) > 0 {
 			p.result.Notef("%s", NotEnforcedFinding(policies[0]))

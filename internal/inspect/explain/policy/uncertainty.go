@@ -112,6 +112,7 @@ func (p *policyCheck) noteAssumedRange(eval evaluation, protocol model.Protocol)
 		netpol.Public:  "assuming that " + peer.Name + " has a public address",
 	}[peer.AssumedRange]
 
+	// peer points into c. Remove the assumption there, and see whether the decision changes.
 	peer.AssumedRange = netpol.Anywhere
 	dependsOnRange := note != "" && netpol.Decide(eval.policies, eval.direction, c).Allowed != eval.Allowed
 	if dependsOnRange && !slices.Contains(p.result.Notes, note) {

@@ -42,9 +42,11 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 	unchanged := clientSource{hostPrefix(t.from.ownAddr(ipv6)), explain.SourceUnchanged}
 	n := t.Snapshot.NodeByName(t.from.Node)
 
+	// In manifests, the addresses of pods and nodes are placeholders, so the source is unknown.
 	if t.FromManifests && t.from.Kind != explain.FromLAN {
 		return []clientSource{{}}
 	}
+	// The client is any pod of node n, so use the node's whole pod range.
 	if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
@@ -66,6 +68,7 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 		return sources
 	}
 
+	// The trace started at the controller and has no backends. Infer the source from the controller's Service.
 	svc := t.controllerService
 	node := t.DefaultNode()
 	masquerades := svc != nil && svc.ExternalTrafficPolicy == model.Cluster && svc.Type == model.TypeLoadBalancer
@@ -88,6 +91,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 	needsLogin := access.Basic != nil || access.External != nil
 	sources := t.sourcesAtProxy()
 	denied := slices.DeleteFunc(slices.Clone(sources), func(s clientSource) bool { return !s.isDeniedBy(access) })
+	// Quote the list that decides: the denylist if it contains the client or stands alone, and else the allowlist.
 	listsText := "the denylist has " + explain.Join(access.Deny)
 	if len(access.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(access.Deny, denied[0].Addr())) {
 		listsText = "the allowlist admits only " + explain.Join(access.Allow)
@@ -110,6 +114,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		r.Notef("clients must log in")
 	}
 
+	// No source is known to be denied. If the source is uncertain, keep the finding in case a probe gets a 403.
 	if len(denied) == 0 {
 		if listsText != "" {
 			r.Notef("%s", listsText)

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// bgpEntryNode returns the node that receives connections to an address advertised over BGP. It returns nil and true if
-// the connection fails before any node, and nil and false if the node is unknown.
+// bgpEntryNode returns the node that receives connections to an address advertised over BGP. If the connection fails
+// before it reaches a node, node is nil and known is true. If the node cannot be determined, known is false.
 func (t *trace) bgpEntryNode(
 	svc *model.Service, frontend model.Frontend, announcement *announce.Announcement,
 ) (node *model.Node, known bool) {
@@ -19,6 +19,7 @@ func (t *trace) bgpEntryNode(
 	why, advice := t.LoadBalancers().DiagnoseUnadvertised(svc, announcement.Addr, routing)
 	t.result.Advice = append(t.result.Advice, advice...)
 
+	// Prefer layer 2 if it works, or if a node announces the address there and no BGP route is usable.
 	usable := routing.UsableEntries()
 	routing.OnLAN = t.LoadBalancers().ReachesLAN(svc, announcement) || (announcement.Node != "" && len(usable) == 0)
 	if routing.OnLAN {
@@ -59,6 +60,7 @@ func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart
 // entryRank ranks an entry node; a router most likely uses the node with the lowest rank. An established session counts
 // most, then a Ready node, then a node that is not draining.
 func (t *trace) entryRank(e explain.EntryNode) (rank int) {
+	// Each flaw is one bit of the rank, and the first is the most significant.
 	for _, worse := range []bool{!e.HasSession(explain.SessionUp), !t.Snapshot.NodeByName(e.Node).Ready, e.Draining} {
 		rank *= 2
 		if worse {
@@ -86,6 +88,7 @@ func (t *trace) checkRouterPath(addr netip.Addr, entry explain.EntryNode) {
 		}
 	}
 
+	// MetalLB advertises here, and it skips nodes with the label exclude-from-external-load-balancers.
 	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(entry.Node).NoLoadBalancers {
 		t.result.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
 			announce.ExcludedByLabel, addr).

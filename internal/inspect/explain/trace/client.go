@@ -59,6 +59,7 @@ func (c client) sourceAtBackend(
 	switch {
 	case slices.Contains(node.Addrs, backend): // replies pass through the node anyway
 		return c.describeAddr(backend.Is6()), explain.SourceUnchanged
+	// A node's own connection already has the node's address, which is returned below.
 	case c.Kind == explain.FromNode && local:
 		why = explain.SourceUnchanged
 	case ownAddr == backend && c.masqueradesHairpin(svc, node, backend):
@@ -77,6 +78,7 @@ func (c client) sourceAtBackend(
 		return c.describeAddr(backend.Is6()), explain.SourceUnchanged
 	}
 
+	// In the cases that get here, the backend sees the node's address, unless the nodes are behind another NAT.
 	nodeAddr := node.Addr(backend.Is6())
 	if c.cluster.IsOutsideCluster(backend) {
 		if exit := c.egressAddr(node, backend); exit != nodeAddr {
@@ -91,7 +93,8 @@ func (c client) sourceAtBackend(
 }
 
 // masqueradesHairpin reports whether a node masquerades connections from the endpoint addr to itself. A node keeps one
-// set of hairpin addresses for all Services, so every Service counts; likely is checked first.
+// set of hairpin addresses for all Services, so every Service counts. The Service in likely is checked first, to avoid
+// the full search.
 func (c client) masqueradesHairpin(likely *model.Service, n *model.Node, addr netip.Addr) bool {
 	hasHairpinIP := func(s *model.Service) bool {
 		for b := range s.AllBackends() {

@@ -85,6 +85,7 @@ func (t *trace) checkController(rule *table.Rule) bool {
 			strings.Join(ing.IgnoredAnnotations, ", ")).Fixf("use the annotations of that controller"))
 	}
 
+	// Find the controller's Service, preferably one that has the address of the Ingress.
 	var proxySvc *model.Service
 	for s := range t.Snapshot.Services() {
 		if t.Ingresses().IsControllerService(s, ing) && (proxySvc == nil || cause.SharesAddress(s, ing)) {
@@ -96,6 +97,7 @@ func (t *trace) checkController(rule *table.Rule) bool {
 	if proxySvc != nil && !t.recordProxyPods(proxySvc) {
 		return false
 	}
+	// Without a port in the result, the trace has started at the controller and skipped the path to it.
 	if t.result.Addr.Port() == 0 {
 		t.controllerService = proxySvc
 		t.checkPathToController(ing, proxySvc)
@@ -107,7 +109,7 @@ func (t *trace) checkController(rule *table.Rule) bool {
 // connection and returns false.
 func (t *trace) recordProxyPods(proxySvc *model.Service) (ready bool) {
 	for b := range proxySvc.AllBackends() {
-		// the proxies of `minato up` do not run in pods
+		// A Gateway's proxies under `minato up` do not run in pods, so their endpoints name none.
 		ready = ready || (b.Ready && (b.Pod != "" || proxySvc.GatewayUID != ""))
 		if b.Ready && b.Pod != "" && !slices.Contains(t.result.HTTP.Proxies, b.Pod) {
 			t.result.HTTP.Proxies = append(t.result.HTTP.Proxies, b.Pod)
@@ -137,14 +139,16 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 	host := t.to.URL.Hostname()
 	t.result.Uncheckedf("the way from the client to the Ingress controller: DNS for %s, load balancer and firewalls", host)
 	lacksAddress := proxySvc != nil && len(proxySvc.LoadBalancerAddrs)+len(proxySvc.LoadBalancerHosts) == 0
+	// Without a load balancer address, ports 80 and 443 need hostNetwork, a hostPort or an externalIP.
 	if lacksAddress && t.from.Kind == explain.FromLAN {
+		// IsControllerService has made sure that port 80 exists.
 		p := proxySvc.Ports[slices.IndexFunc(proxySvc.Ports, func(p model.Port) bool { return p.Port == 80 })]
 		pods, _ := t.Pods.SelectedPods(proxySvc.Name.Namespace, proxySvc.Selector)
 		onNodes := func(p model.Pod) bool { return p.HostNetwork || len(p.HostPorts) > 0 }
 		external := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 		if t.to.URL.Port() == "" && !slices.ContainsFunc(pods, onNodes) &&
 			!slices.ContainsFunc(proxySvc.Frontends, external) {
-			t.result.Doubt = "" // this is why the Ingress has no address
+			t.result.Doubt = "" // replace the doubt about the missing Ingress address with its cause
 			t.result.AddDoubt(model.AddressMissing.Findingf(
 				"Service %s of the controller has no load balancer address, so it answers only at "+
 					"NodePorts, not at ports 80 and 443", proxySvc.Name).
@@ -152,6 +156,7 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 		}
 	}
 
+	// For an external client, compare the host's DNS answer on this machine with the address of the Ingress.
 	if t.to.Name == "" || t.ResolveUpstream == nil || t.from.Kind != explain.FromLAN {
 		return
 	}
@@ -205,8 +210,9 @@ func (t *trace) recordBackendPath(rule *table.Rule) {
 	}
 }
 
-// noteOtherClasses names the Services of other IngressClasses that serve the request's host. This is a note if class
-// serves the host too, and advice otherwise.
+// noteOtherClasses names the Services of other IngressClasses that serve the request's host. class is the class that
+// the request has reached. If it serves the host too (hostServed), the others get a note. Otherwise the user is advised
+// to connect to them.
 func (t *trace) noteOtherClasses(class string, hostServed bool) {
 	for _, other := range t.Ingresses().ClassesServingHost(t.to) {
 		if other == class {

@@ -13,7 +13,8 @@ import (
 	"minato/internal/route"
 )
 
-// followFrontend follows the connection through a frontend of a Service.
+// followFrontend follows the connection through a frontend of a Service. It finds the node that translates the
+// connection and selects the backends. If these are Gateway or Ingress proxies, it follows the request further.
 func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	t.result.Service = svc.Name.String()
 	t.result.Kind = frontend.Kind.String()
@@ -33,6 +34,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		return
 	}
 
+	// With node-local DNS, the first node that the query reaches answers it.
 	if t.LocalDNS && svc.Name == t.DNSService && (t.from.Node != "" || t.from.entryNode != nil) {
 		t.result.Node = t.from.Node
 		if t.result.Node == "" {
@@ -44,6 +46,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 
 	t.noteNodesWithoutAgent(frontend)
 	node := t.translatingNode(svc, frontend)
+	// The connection reaches no node. The Service may still belong to a Gateway, which can explain why.
 	if node == nil {
 		if t.result.Verdict == "" {
 			t.result.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.result.Addr)
@@ -53,7 +56,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		return
 	}
 
-	if !t.APIOnly && t.Snapshot.LacksAgent(node.Name) { // on a cluster, another proxy may run there
+	if !t.APIOnly && t.Snapshot.LacksAgent(node.Name) { // in an APIOnly cluster, another proxy may run there
 		t.result.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there",
 			node.Name)
 		t.result.Advise("use one of the nodes that `minato node list` shows")
@@ -79,6 +82,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		t.compareKernel(svc, frontend, node, scope)
 	}
 
+	// The connection has reached the backends. Continue only if they are Ingress proxies.
 	t.targetPortService = targetPortService(svc, frontend)
 	if t.BulkMode || t.followGatewayService(svc, frontend) || !t.Ingresses().IsProxyService(svc) {
 		return
@@ -113,6 +117,7 @@ func (t *trace) selectBackends(svc *model.Service, frontend model.Frontend, n *m
 		backend.Verdict, backend.OnwardPath = t.followEndpoint(n, b, backend.SourceReason == explain.SourceUnchanged)
 		backend.ForwardsToService = backend.Verdict == explain.Delivered && backend.OnwardPath != ""
 
+		// A pod that reaches itself without masquerading gets packets from its own address, and drops them.
 		addr := b.Addr.Addr()
 		isClient := t.from.Kind == explain.FromPod && addr == t.from.Addr
 		if isClient && backend.SourceReason == explain.SourceUnchanged {
@@ -172,9 +177,9 @@ func (t *trace) setSelectionVerdict(svc *model.Service, f model.Frontend, node *
 	}
 }
 
-// translatingNode returns the node that chooses the backend. For a connection from inside the cluster this is the
-// origin's own node. Only a NodePort at another node's address is different: the packet travels to that node
-// untranslated.
+// translatingNode returns the node that chooses the backend, or nil if the connection reaches none. For a connection
+// from inside the cluster this is the client's own node, unless it goes to a NodePort of another node. For an external
+// connection to a load balancer address, it also records the BGP routing in the result.
 func (t *trace) translatingNode(svc *model.Service, f model.Frontend) *model.Node {
 	if t.from.Kind == explain.FromLAN && f.Kind == model.LoadBalancer {
 		t.result.BGP = t.LoadBalancers().BGPRouting(t.AnnouncePlan().Lookup(f.Addr.Addr()))
@@ -230,6 +235,7 @@ func (t *trace) addDirectBackend(addr netip.AddrPort, b *model.Backend) {
 	backend.Source = t.from.describeAddr(addr.Addr().Is6())
 	backend.SourceReason = explain.SourceUnchanged
 
+	// Follow the address only for the original connection (hops is 0), which keeps this from recursing.
 	if !t.InPodRange(addr.Addr()) && addr.Port() != 0 && t.hops == 0 {
 		canReadSockets, _ := t.Nodes.CanReadSockets()
 		next, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, addr, t.to.Protocol)
@@ -238,6 +244,7 @@ func (t *trace) addDirectBackend(addr netip.AddrPort, b *model.Backend) {
 			backend.Verdict = next.Verdict
 			backend.OnwardPath = next.Reason
 			delivered := backend.Verdict == explain.Delivered
+			// An ordinary delivery to a pod or an external machine needs no explanation.
 			if delivered && next.Service == "" && (b.Pod != "" || t.IsOutsideCluster(addr.Addr())) {
 				backend.OnwardPath = ""
 			}
@@ -311,6 +318,7 @@ func (t *trace) setWeightedVerdict(svc *model.Service, f model.Frontend, node *m
 			probability[b.Addr.String()] += share.Fraction / float64(len(share.Backends))
 		}
 
+		// A share with a weight but without backends fails its fraction of the traffic.
 		if len(share.Backends) > 0 || share.Weight == 0 {
 			continue
 		}

@@ -49,6 +49,7 @@ func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 	var failed *explain.Result
 	for i, share := range r.DSR.Shares {
 		node := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node})
+		// Trace each node in a copy with a result of its own, and merge that result afterwards.
 		nodeTrace := *t
 		nodeTrace.result = &explain.Result{From: r.From, Addr: r.Addr, Service: r.Service}
 		nodeTrace.selectBackends(svc, f, node, model.Outside)
@@ -69,6 +70,7 @@ func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 		r.Uncheckedf("whether switches and hypervisors let all these nodes reply from %s", f.Addr.Addr())
 	}
 
+	// A failing node is only a doubt as long as some backend still receives connections.
 	switch {
 	case failed == nil:
 	case slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered }):
@@ -108,13 +110,14 @@ func mergeNodeResult(r, node *explain.Result, fraction float64) {
 // addDSRExclusions lists the endpoints that no node has selected. With DSR, being on another node does not exclude an
 // endpoint, so it reports the real reason instead.
 func (t *trace) addDSRExclusions(svc *model.Service, f model.Frontend) {
+	// With policy Local, selecting for a nil node excludes every endpoint. Skip those that some node has selected.
 	for _, endpoint := range model.Select(svc, f, nil, model.Outside).Excluded {
 		excluded := t.endpoints.DescribeExcluded(endpoint)
 		i := slices.IndexFunc(t.result.DSR.Excluded, func(n explain.ExcludedNode) bool { return n.Node == excluded.Node })
 		switch {
 		case slices.ContainsFunc(t.result.Backends, func(c explain.Backend) bool { return c.Addr == excluded.Addr }):
 			continue
-		case endpoint.Reason != model.OtherNode:
+		case endpoint.Reason != model.OtherNode: // this is already the real reason
 		case endpoint.Backend.Terminating:
 			excluded.Reason = model.Terminating.String()
 		case !endpoint.Backend.Ready:
@@ -144,6 +147,7 @@ func (t *trace) suggestDSR() {
 		return
 	}
 
+	// With policy Local, selecting for a nil node excludes every endpoint. That reveals all nodes with a ready one.
 	backendNodes := otherNodesWithBackends(model.Select(svc, f, nil, model.Outside).Excluded)
 	if !slices.ContainsFunc(backendNodes, announcement.CanForward) {
 		return
@@ -155,7 +159,7 @@ func (t *trace) suggestDSR() {
 	case svc.GatewayUID != "":
 		idleBackends = "proxies"
 		how = "add " + model.DSRAnnotation + `: "true" to the Gateway's spec.infrastructure.annotations`
-	// the prefix also matches dedicated classes
+	// The name prefix also matches the Services of IngressClasses with a dedicated address.
 	case t.reachedProxyService == svc && strings.HasPrefix(svc.Name.Name, model.IngressService.Name):
 		idleBackends = "proxies"
 		if t.APIOnly {

@@ -61,6 +61,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 	}
 
 	r := explain.Result{To: q.To, From: from, Protocol: to.Protocol.String(), Revision: w.Snapshot.Revision}
+	// The destination determines which Ingresses count, so rebuild the Cluster with only those.
 	w.Snapshot = c.Ingresses().SingleClassSnapshot(to)
 	c = cause.New(w)
 	t := &trace{
@@ -78,6 +79,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 		}
 	}
 
+	// For a failure, the only doubt that remains is evidence that the connection works anyway.
 	if r.Verdict != explain.Delivered {
 		r.Doubt = t.contradiction
 	}
@@ -123,6 +125,7 @@ func (t *trace) startsAtIngressController() bool {
 	if ing != nil {
 		return true
 	}
+	// Manifests have no DNS records, so assume that an external client's host name leads to the controller.
 	if t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.namesService() {
 		return true
 	}
@@ -178,7 +181,7 @@ func (t *trace) describeClient() {
 
 	if g := t.to.Gateway; g != nil {
 		r.Target.GatewayQueryPrefix = "gateway/" + g.Ref.ObjectName.String() + "="
-		// invalid if the Gateway has a host name or no address
+		// GatewayAddr stays invalid if the Gateway has a host name or no address.
 		r.Target.GatewayAddr, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...))
 	}
 	if s := t.Snapshot.Service(t.DNSService); s != nil && r.Lookup != nil && r.Lookup.Resolver != "" {

@@ -44,6 +44,7 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 
 	t.to.Protocol = p.Protocol
 	t.result.Protocol = p.Protocol.String()
+	// If the client uses the Service's port and not its NodePort, prefer an address that the nodes serve.
 	for _, kind := range []model.FrontendKind{model.LoadBalancer, model.ExternalIP} {
 		i := slices.IndexFunc(svc.Frontends, func(f model.Frontend) bool { return f.Kind == kind })
 		if i >= 0 && p.Port == port {
@@ -52,6 +53,7 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 		}
 	}
 
+	// No node serves such an address, so a load balancer outside the cluster must pass the connection on.
 	if svc.Type == model.TypeLoadBalancer && p.Port == port && !t.followExternalBalancer(svc, p) {
 		return true, nil
 	}
@@ -101,6 +103,7 @@ func (t *trace) followExternalBalancer(svc *model.Service, port model.Port) bool
 		return true
 	}
 
+	// Without a NodePort, the load balancer connects to the ready pods directly.
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
 	t.targetPortService = svc
 	for b := range svc.Backends(port.Name, port.Protocol) {
@@ -143,6 +146,7 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 		return t.announcingNode(svc, f, announcement)
 	}
 
+	// The plan does not name the node. Look for one that has the address on an interface.
 	if holder, err := t.Nodes.NodeWithAddr(addr); err == nil {
 		if n := t.Snapshot.NodeByName(holder); n != nil {
 			return n
@@ -156,6 +160,7 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 		}
 	}
 
+	// As a last resort, assume a node that a load balancer would choose.
 	n := t.nodeWithBackend(svc)
 	if n == nil {
 		return nil
@@ -179,6 +184,7 @@ func (t *trace) knowsClientRoutes() bool { return slices.Contains(t.LANAddrs, t.
 // announcingNode returns the node that answers ARP or NDP for a load balancer address. If the address is unreachable,
 // it drops the connection and returns nil.
 func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcement *announce.Announcement) *model.Node {
+	// No node announces the address, so list the endpoints and why they are not used.
 	if announcement.Node == "" {
 		for _, excluded := range model.Select(svc, f, nil, model.Outside).Excluded {
 			t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(excluded))
@@ -216,10 +222,12 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 	if announcement.Interfaces != nil {
 		interfaceNote = ", only at its interface " + strings.Join(announcement.Interfaces, " or ")
 	}
+	// Do not claim that a node announces the address if there is a doubt and its label excludes it.
 	if n := t.Snapshot.NodeByName(announcement.Node); why == "" || !n.NoLoadBalancers {
 		t.result.Notef("%s announces %s on the LAN (pool %s)%s", announcement.Node, announcement.Addr,
 			announcement.Pool, interfaceNote)
 	}
+	// Add the Service's warning Events. AllocationFailed is outdated, because the Service has an address now.
 	if t.APIOnly {
 		outdated := func(text string) bool { return strings.Contains(text, "AllocationFailed") }
 		t.result.Notes = append(t.result.Notes, slices.DeleteFunc(t.Workloads.Warnings("Service", svc.Name), outdated)...)

@@ -49,6 +49,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		gt.path.ListenerText = route.DescribeListener(gt.listener)
 	}
 
+	// minato's Gateways forward TCP and UDP listeners in the kernel, without a proxy.
 	passedFrontend := t.result.Addr.IsValid() && t.result.Kind != ""
 	byKernel := gt.listener != nil && !gt.listener.Protocol.IsProxied() && gt.conditions.IsManaged(g) && passedFrontend
 	gt.path.Proxied = !byKernel
@@ -65,6 +66,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		return
 	}
 
+	// A failed connection never reaches a proxy. With kernel forwarding, the route may explain the failure.
 	if t.result.Verdict != explain.Delivered && !byKernel {
 		return
 	}
@@ -107,6 +109,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		gt.checkRouteStatus(gt.conditions.API.Route(match.Rule.Source))
 	}
 
+	// Save the redirect and the route for later stages, and look for paths that were meant as patterns.
 	t.redirectLocation = match.Location
 	if match.Rule != nil && t.to.URL != nil {
 		t.hop.Object = match.Rule.Source.String()
@@ -135,6 +138,7 @@ func (gt gatewayTrace) checkListener(port uint16) bool {
 		r.Refuse(model.ListenerMissing, "%s has no listener for port %d/%s", gt.gateway.Ref, port, r.Protocol)
 		r.Advise("its listeners are %s", cause.FormatListeners(gt.gateway))
 		r.SetRootCause(model.Finding{Fix: "add a listener for the port, or use one of " + cause.FormatListeners(gt.gateway)})
+	// The query has no URL, and the proxy needs one to choose a route. The trace ends at the listener.
 	case gt.to.URL == nil && listeners[0].Valid && listeners[0].Protocol.IsProxied() && needsURL:
 		gt.path.HasListener = true
 		r.Reason = fmt.Sprintf("%s answers at port %d", gt.gateway.Ref, port)
@@ -156,6 +160,7 @@ func (gt gatewayTrace) checkListener(port uint16) bool {
 		r.Refuse(model.ListenerInvalid, "%s", why)
 		r.Advice = append(r.Advice, advice...)
 		r.SetRootCause(model.Finding{Fix: cmp.Or(cmp.Or(advice...), "correct "+gt.listener.Ref.String())})
+	// The scheme does not fit the listener: TLS to an HTTP listener, or plain HTTP to one that expects TLS.
 	case gt.to.URL != nil && gt.listener.Protocol.IsProxied() &&
 		gt.to.UsesTLS() == (gt.listener.Protocol == model.ListenHTTP):
 		scheme := "https"
@@ -192,6 +197,7 @@ func (gt gatewayTrace) checkCertificate() {
 		gt.result.Uncheckedf("the certificate for %s, because explain reads no Secrets", req.Host)
 		gt.addAssumptions(facts.ListenerAssumptionKey(gt.listener.Ref))
 	default:
+		// If no certificate covers the host (i is -1), the client gets the first one.
 		req.Certificate = "a certificate for " + strings.Join(gt.listener.Certificates[max(i, 0)].Names, ", ")
 		switch {
 		case i >= 0:
@@ -282,6 +288,7 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 			share.Problem = problem
 			rootCause = cmp.Or(rootCause, finding)
 			failedFraction += s.Fraction
+			// The first failing backendRef sets the status: 500 if it is invalid, and 503 if it has no ready endpoint.
 			if firstProblem == "" && s.Pool == nil {
 				status = 500
 			}
@@ -312,6 +319,7 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 			fmt.Sprintf("%s of the traffic fails: %s", route.FormatPercent(failedFraction), firstProblem))
 		r.SetRootCause(rootCause)
 	}
+	// A prefix rule without a rewrite passes the prefix on, which the backend may not expect.
 	if match.Path == "" && match.Rule.Type == model.PathPrefix && match.Rule.Path != "" &&
 		match.Rule.Source.Kind == model.KindHTTPRoute {
 		r.NotChecked.Add(model.UncheckedPath.Findingf("whether the backend knows the path %s: it gets the whole path, "+
@@ -324,6 +332,7 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 func (gt gatewayTrace) addBackends(
 	source model.ObjectRef, share route.BackendShare, node string,
 ) (problem string, finding model.Finding) {
+	// A backendRef without a pool could not be resolved.
 	if share.Pool == nil {
 		why, advice := gt.conditions.DiagnoseBackend(source, share.RouteBackend)
 		gt.result.Advice = append(gt.result.Advice, advice...)

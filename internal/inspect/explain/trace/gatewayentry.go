@@ -30,11 +30,13 @@ func (t *trace) startAtGateway() (done bool, err error) {
 		return false, nil
 	}
 
+	// Manifests have no DNS records, so for an external client even a route without hostnames counts.
 	minMatch := cause.MatchHostname
 	if t.FromManifests && t.from.Kind == explain.FromLAN && !t.namesService() {
 		minMatch = cause.MatchAnyHost
 	}
 
+	// Find the Gateways that have the host in a listener or route, and those at whose address the host points.
 	byHost := gateways.ByHost(t.to, minMatch)
 	byAddress := gateways.ByAddress(t.to.Host())
 	if len(byAddress) == 0 && t.ResolveUpstream != nil && t.from.Kind == explain.FromLAN && len(byHost) > 0 {
@@ -45,6 +47,7 @@ func (t *trace) startAtGateway() (done bool, err error) {
 	}
 
 	byAddress = gateways.RankByMatch(byAddress, t.to, cause.MatchNone)
+	// The Gateway at the host's address wins, unless only an Ingress has rules for the host.
 	switch {
 	case len(byAddress) > 0 && (gateways.MatchScore(byAddress[0], t.to) >= cause.MatchRoute || !t.hasIngress(t.to)):
 		return true, t.enterGateway(byAddress[0])
@@ -91,6 +94,7 @@ func (t *trace) fallBackToGateway() error {
 		return nil
 	}
 
+	// Clear the failed lookup and try the Gateway. The saved result is restored if no route explains the name.
 	t.result.Verdict = ""
 	t.result.Reason = ""
 	t.result.Advice = nil
@@ -133,6 +137,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		return nil
 	}
 
+	// Trace through the Gateway's Service if it is internal, or if the nodes' forwarding to it can be followed.
 	followService := proxySvc.IsInternalGatewayService() || (!t.FromManifests && (!t.APIOnly || byKernel))
 	if gateways.IsManaged(g) && proxySvc != nil && len(cause.ProxyServiceAddrs(proxySvc)) > 0 && followService {
 		addr := t.PickAddr(t.from.Origin, cause.ProxyServiceAddrs(proxySvc))
@@ -143,6 +148,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		return t.followAddress(addr)
 	}
 
+	// Otherwise assume that the connection arrives, and check the path to the Gateway separately.
 	t.result.Verdict = explain.Delivered
 	t.followGateway(g, port)
 	if t.result.Verdict == explain.Delivered && !t.FromManifests {
@@ -194,6 +200,7 @@ func (t *trace) checkPathToGateway(g *model.Gateway, proxySvc *model.Service) {
 		return
 	}
 
+	// The Gateway's first address may be a host name, which cannot be compared with the DNS answer.
 	_, parseErr := netip.ParseAddr(addresses[0])
 	isGatewayAddr := func(addr netip.Addr) bool { return slices.Contains(addresses, addr.String()) }
 	addrs, err := t.ResolveUpstream(host)
@@ -283,6 +290,8 @@ func (t *trace) followGatewayAddress() (done bool) {
 		return true
 	}
 
+	// The connection fails at the Service's address. Trace the Gateway as if it had arrived, because a missing or invalid
+	// listener is the better explanation. If the listener is fine, restore the original one.
 	original := *t.result
 	t.result.Verdict = explain.Delivered
 	t.result.Advice = nil

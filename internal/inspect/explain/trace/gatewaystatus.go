@@ -30,6 +30,7 @@ func (gt gatewayTrace) checkAccepted() bool {
 		return false
 	}
 
+	// AddDoubt records no doubt if why is empty.
 	gt.result.AddDoubt(model.ClassUnserved.Finding(why, ""), advice...)
 	if why != "" {
 		gt.result.Fix = cmp.Or(gt.result.Fix, readControllerLogAdvice)
@@ -47,6 +48,7 @@ func (gt gatewayTrace) checkAccepted() bool {
 
 		gt.recordConditions(gt.listener.Ref, conditions, generation, kind)
 		why := fmt.Sprintf("the controller of %s reports %s", gt.listener.Ref, cause.FormatCondition(c, 0))
+		// A listener is not served if it is not accepted, or has an unresolved reference and is not programmed.
 		if kind == model.Accepted || (kind == model.ResolvedRefs && !conditions.IsTrue(model.Programmed)) {
 			gt.result.Refuse(model.ListenerInvalid, "%s", why)
 			gt.result.SetRootCause(model.Finding{Fix: "correct " + gt.listener.Ref.String()})
@@ -78,6 +80,7 @@ func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 	}
 
 	for _, parent := range r.Parents {
+		// Find the parentRef that attaches the route to this listener, by testing a route with only that parent.
 		if !route.IsAttached(&model.Route{Parents: []model.RouteParent{parent}}, gt.listener.Ref) {
 			continue
 		}
@@ -119,6 +122,7 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 
 		isDuplicate := func(text string) bool { return slices.Contains(gt.result.Advice, text) }
 		gt.result.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice, isDuplicate)...)
+		// The result keeps only its first doubt. If another one came first, this one becomes a note.
 		if gt.result.Doubt == why && !gt.result.Fails() {
 			gt.result.Fix = cmp.Or(gt.result.Fix, "correct "+policy.Ref.String())
 		} else if gt.result.Doubt != why && !slices.Contains(gt.result.Notes, why) {
@@ -152,12 +156,14 @@ func (gt gatewayTrace) listUnattachedRoutes() {
 			continue
 		}
 
+		// A route may be meant if it names the host or the query names it, or if it has no hostnames and the right kind.
 		named := cause.HasHost(r, host) || r == gt.to.Route
 		wrongKind := gt.listener != nil && !slices.Contains(gt.listener.Protocol.RouteKinds(), r.Ref.Kind)
 		if !named && (len(r.Hostnames) > 0 || wrongKind) {
 			continue
 		}
 
+		// For a route that is not named, consider only parentRefs to this Gateway, or to an unserved one with its name.
 		gt.addUnattachedRoute(r, func(parent model.RouteParent) bool {
 			return named || parent.Gateway == gt.gateway.Ref.ObjectName ||
 				(!parent.Served && parent.Ref.Name == gt.gateway.Ref.Name)
@@ -167,6 +173,7 @@ func (gt gatewayTrace) listUnattachedRoutes() {
 		}
 	}
 
+	// No route matches and there is no advice yet, so suggest similar hostnames.
 	if gt.path.HasListener && gt.path.Route == "" && gt.result.Verdict != explain.Delivered && len(gt.result.Advice) == 0 {
 		_, gt.result.Advice = gt.conditions.Hostnames(host)
 		if len(gt.result.Advice) == 0 {
@@ -211,6 +218,7 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 			Parent: parent,
 			Reason: why,
 		})
+		// The route is the root cause only if no other route matches, and the listener is fine or there is no Gateway.
 		if t.result.Fails() && path.Route == "" && (path.HasListener || path.Name == "") {
 			t.result.SetRootCause(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s",
 				cmp.Or(advice...)))
@@ -234,6 +242,7 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 
 		add(parent.Ref.String(), why, advice...)
 		t.addAssumptions(parent.Ref.ObjectRef)
+		// Another controller may have accepted the route anyway, which contradicts the computed failure.
 		if c, ok := t.Conditions().ParentConditions(r, parent).Get(model.Accepted); ok && t.APIOnly {
 			path.ReportedConditions = append(path.ReportedConditions,
 				fmt.Sprintf("%s: %s", r.Ref, cause.FormatCondition(c, r.Generation)))

@@ -14,6 +14,7 @@ import (
 func (t *trace) followHeadless(svc *model.Service) {
 	t.result.Service = svc.Name.String()
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
+	// An external client can reach the pods only if its machine routes their addresses to a node.
 	routed := false
 	for b := range svc.AllBackends() {
 		routed = routed || t.routedEntryNode(b.Addr.Addr()) != nil
@@ -27,6 +28,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 		return
 	}
 
+	// An address has one endpoint per port. Keep one ready endpoint per address, preferably for the requested port.
 	port := explain.ParsePort(t.to.Port)
 	portName := t.to.Port
 	readyByAddr := map[netip.Addr]*model.Backend{}
@@ -40,6 +42,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 		}
 	}
 
+	// List each address once, as a backend or as excluded.
 	listed := map[netip.Addr]bool{}
 	var total int
 	anyHasPort := false
@@ -61,6 +64,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 
 		excluded := t.endpoints.DescribeExcluded(model.ExcludedBackend{Backend: b, Reason: model.NotReady})
 		switch {
+		// A ready endpoint is excluded only if its node is dead.
 		case b.Ready:
 			excluded.Reason = model.NodeDead.String()
 		case b.Terminating:

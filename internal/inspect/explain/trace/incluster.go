@@ -24,11 +24,13 @@ func (t *trace) staysInCluster() bool {
 	svc := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	addr := r.Addr.Addr()
 	switch {
+	// Without an address, the trace has started at a proxy, or has resolved a headless Service to its pods.
 	case !addr.IsValid():
 		return (r.HTTP != nil && len(r.Backends) == 0) ||
 			(len(r.Backends) > 0 && t.arePods(r.Backends, svc, portChosenByClient))
 	case !addr.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
+	// Without backends, only the Ingress proxy at a node's own port is known to be in the cluster.
 	case len(r.Backends) == 0:
 		return r.Kind == "" && t.Snapshot.NodeByAddr(addr) != nil && t.isIngressProxyPort(r.Addr.Port())
 	}
@@ -37,11 +39,12 @@ func (t *trace) staysInCluster() bool {
 	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
 	if r.Kind != "" && svc != nil && (svc.Name == t.ProxyService || (svc.GatewayUID != "" && proxied) ||
 		t.Snapshot.ClassOfService(svc.Name) != "") {
-		// minato's proxies run on the nodes.
+		// minato's proxies run on the nodes, so backends with a node's address need not be pods.
 		backends = slices.DeleteFunc(slices.Clone(backends), func(c explain.Backend) bool {
 			return !c.ForwardsToService && t.Snapshot.NodeByAddr(c.Addr.Addr()) != nil
 		})
 	}
+	// The Service has chosen the port if the connection has passed a frontend, which sets Kind.
 	return t.arePods(backends, svc, r.Kind != "")
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // compareKernel reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
-// kernel, because the packets do too.
+// kernel, because the packets do too. It also adds the kernel's counters, draining backends and session affinity.
 func (t *trace) compareKernel(svc *model.Service, f model.Frontend, node *model.Node, scope model.Scope) {
 	client := t.from.ownAddr(t.result.Addr.Addr().Is6())
 	nodePort := f.Kind == model.NodePort
@@ -40,7 +40,9 @@ func (t *trace) compareKernel(svc *model.Service, f model.Frontend, node *model.
 
 	if t.kernelQueried {
 		key := nftables.Key{Scope: scope, Addr: t.result.Addr.Addr(), Protocol: f.Protocol, Port: t.result.Addr.Port()}
+		// Plan with the node as its agent sees it, which includes the proxy settings.
 		node = cmp.Or(kernel.Node, node)
+		// With kube-proxy settings, a NodePort is keyed without the node's address.
 		if nodePort && node.KubeProxy != nil {
 			key = key.WithUnspecifiedAddr()
 		}

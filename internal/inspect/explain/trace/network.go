@@ -34,6 +34,7 @@ func (nc networkCheck) run() {
 		r.Uncheckedf("whether the client can reach %s at all: firewalls, security groups, or nodes inside Docker or a VM "+
 			"(kind, minikube)", r.Addr)
 	}
+	// Policy is set if a node has selected the backend. Its rules were not read, so they may be missing.
 	if r.Policy != "" && !nc.kernelQueried {
 		nc.checkKubeProxy(r.Node)
 		r.Uncheckedf("whether the proxy of %s has programmed these rules", r.Node)
@@ -61,6 +62,7 @@ func (nc networkCheck) run() {
 		r.Uncheckedf("whether the queries reach the cluster's DNS")
 	}
 
+	// Check the node where the connection starts, and the node of each backend.
 	for _, c := range append([]explain.Backend{{Node: start}}, backends...) {
 		if n := nc.Snapshot.NodeByName(c.Node); n != nil && !n.Ready {
 			r.AddDoubtWithoutAdvice(model.NodeUnavailable.Findingf("node %s is not Ready", n.Name).Fixf("%s",

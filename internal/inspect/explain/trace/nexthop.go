@@ -12,17 +12,18 @@ import (
 // maxHops is the number of nodes after which a connection counts as a loop.
 const maxHops = 4
 
-// followEndpoint returns the verdict for a connection that node has translated to backend b. The kernel translates a
-// connection only once, so the node's other Services no longer apply. sourcePreserved tells whether the backend sees
-// the client's own address.
+// followEndpoint returns the verdict for a connection after node has translated its destination to backend b. The
+// kernel translates a connection only once, so the node's other Services no longer apply. sourcePreserved tells whether
+// the backend sees the client's own address.
 func (t *trace) followEndpoint(
 	node *model.Node, b *model.Backend, sourcePreserved bool,
 ) (v explain.Verdict, why string) {
 	endpoint := b.Addr
 	to := b.Addr.Addr()
 
-	// Many CNI plugins ignore the podCIDRs of the Node objects.
+	// Many CNI plugins ignore the podCIDRs of the Node objects, so with API access alone, trust the endpoint's nodeName.
 	local := node.IsLocal(to) || (t.APIOnly && b.NodeName == node.Name && b.Pod != "")
+	// Without masquerading, a backend on another node replies directly, and bypasses the NAT on this node.
 	if sourcePreserved && !local && (!t.APIOnly || b.NodeName == node.Name) && !t.from.startsOn(node) {
 		return explain.Dropped, fmt.Sprintf("it is not on %s, and its replies do not come back through there, because "+
 			"externalTrafficPolicy Local keeps the client's address", node.Name)
@@ -31,6 +32,7 @@ func (t *trace) followEndpoint(
 		return explain.Delivered, ""
 	}
 
+	// The endpoint is not a pod's address. It may be that of this node or another one.
 	endpointNode := t.Snapshot.NodeByAddr(to)
 	switch {
 	case endpointNode == node:
@@ -47,6 +49,7 @@ func (t *trace) followEndpoint(
 		return t.followNodeHop(node, endpointNode, endpoint)
 	}
 
+	// Otherwise it is an external machine, unless it is a Service's address or has an IP family that the node lacks.
 	owner := t.ServiceByAddr(to)
 	switch {
 	case owner != nil && slices.Contains(owner.LoadBalancerAddrs, to):
@@ -82,7 +85,7 @@ func (t *trace) followEndpoint(
 
 // nodeHop is a connection from one node to another.
 type nodeHop struct {
-	// node names
+	// from and into are node names.
 	from, into string
 	to         netip.AddrPort
 	depth      int // number of earlier hops
@@ -118,6 +121,7 @@ func (t *trace) followNodeHop(from, into *model.Node, addr netip.AddrPort) (v ex
 		return explain.Dropped, err.Error()
 	}
 
+	// No Service has the address. Trust a failure only if the node's sockets can be read.
 	if r.Service == "" {
 		if _, known := t.nodeListens(into, addr); !known || r.Verdict == explain.Delivered {
 			return explain.Delivered, ""

@@ -30,6 +30,7 @@ func (t *trace) followNodeAddress(node *model.Node) {
 		return
 	}
 
+	// Under `minato up`, some ports of the nodes belong to the cluster's own components.
 	listens, known := t.nodeListens(node, addr)
 	for _, p := range model.SystemPorts() {
 		if p.Port == addr.Port() && p.Protocol == t.to.Protocol && (listens || !known) && !t.APIOnly {
@@ -52,6 +53,7 @@ func (t *trace) followNodeAddress(node *model.Node) {
 		if t.diagnoseLoopbackOnly(node) {
 			return
 		}
+	// The node's sockets cannot be read, so the remaining cases rely on hints that something listens there.
 	case addr.Port() == kubeletPort || t.FindBackend(func(b *model.Backend) bool { return b.Addr == addr }) != nil:
 		t.result.Deliver("no Service has NodePort %d/%s, but it is a port of %s itself",
 			addr.Port(), t.result.Protocol, node.Name)
@@ -71,6 +73,7 @@ func (t *trace) followNodeAddress(node *model.Node) {
 			t.result.Protocol, node.Name)
 	}
 
+	// The connection is refused, so suggest where the user may have meant to connect.
 	t.adviseNodePorts(addr.Port())
 	if len(t.result.Advice) == 0 {
 		t.adviseExposingService()
@@ -188,6 +191,7 @@ func (t *trace) deliverToOwnPod() bool {
 		t.result.Uncheckedf("whether a program in the pod itself listens at port %d%s", addr.Port(),
 			probeHint(t.FromManifests))
 	}
+	// Fail if the sockets show no listener, or if they are unknown and no container declares the port.
 	if !state.Listening && (state.RefusalReason != "" || !slices.ContainsFunc(pod.Ports, declares)) {
 		return false
 	}

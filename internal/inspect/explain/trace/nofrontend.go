@@ -92,6 +92,7 @@ func advisePort(r *explain.Result, svc *model.Service, port uint16) {
 		Fix:  fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port),
 	}
 
+	// The checks below may replace finding with a more precise one. The deferred call records the final value.
 	r.Object = explain.ServiceRef(svc.Name)
 	defer func() { r.SetRootCause(finding) }()
 
@@ -150,6 +151,7 @@ func (t *trace) setHostBackend(source, why string) {
 func (t *trace) followPodIP(addr netip.AddrPort) bool {
 	node := t.NodeByPodIP(addr.Addr())
 	backend := t.BackendAt(addr.Addr())
+	// Look the pod up if no Service has this endpoint, or if the endpoint names no pod and is in no pod range.
 	if backend == nil || (node == nil && backend.Pod == "") {
 		backend = t.podWithoutService(addr, node)
 	}
@@ -208,8 +210,9 @@ func (t *trace) followOutsideAddress() {
 	}
 }
 
-// podWithoutService returns a backend for the pod with this address, for a pod that no Service selects. It returns nil
-// if there is no such pod. If pods cannot be read, every address in the node's pod range counts as a pod.
+// podWithoutService returns a backend for the pod at addr, which no Service needs to select. It returns nil if there is
+// no such pod. node is the node whose pod range contains addr, or nil. If pods cannot be read, every address in that
+// range counts as a pod.
 func (t *trace) podWithoutService(addr netip.AddrPort, node *model.Node) *model.Backend {
 	b := &model.Backend{Addr: addr, Ready: true, Serving: true}
 	switch {

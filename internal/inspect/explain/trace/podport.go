@@ -35,6 +35,7 @@ func (t *trace) checkBackendPorts() {
 		backends = t.result.HTTP.Backends
 	}
 
+	// No route has grouped the backends, so they form one group. Without a proxy, the client chooses the protocol.
 	if len(groups) == 0 {
 		if t.to.URL != nil && t.result.HTTP == nil && (t.result.Gateway == nil || !t.result.Gateway.Proxied) {
 			t.hop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
@@ -51,7 +52,8 @@ func (t *trace) checkBackendPorts() {
 	t.h2c = check.h2c
 }
 
-// checkGroup checks the backends of one group. The group's Service is nil if the client has chosen the port itself.
+// checkGroup checks that the backends of one group listen on their port and expect its protocol, and that the selector
+// is not too wide. The group's Service is nil if the client has chosen the port itself.
 func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain.Backend) {
 	service := group.service
 	backends := allBackends[group.start:group.end]
@@ -74,6 +76,7 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 		pod, ok := pods(backend.Pod)
 		switch {
 		case ok:
+			// Inspect the pod's port. Also remember which workloads declare the port, for reportWideSelector.
 			selected.addPod(pod)
 			if state := check.Add(pc.Cluster, pod, backend.Addr); state.RefusalReason != "" {
 				backend.Verdict = explain.Refused
@@ -83,7 +86,7 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 			} else if !state.Listening && len(pod.Ports) == 0 && !pod.HasProbeOnPort(backend.Addr.Port()) {
 				selected.ownerWithoutPorts = pod.Owner
 			}
-		case backend.Pod != "":
+		case backend.Pod != "": // the pod cannot be read
 			check.Pods++
 			check.UnverifiedPods++
 		case !canReadSockets || pc.Snapshot.NodeByAddr(backend.Addr.Addr()) == nil:
@@ -213,6 +216,7 @@ func (pc *backendPortCheck) checkProtocol(
 	hop explain.Hop, svc *model.Service, backends []explain.Backend, affectsAll bool,
 	pods func(string) (model.Pod, bool),
 ) {
+	// The zero Sender is the client, so this means that the client itself sends plain HTTP.
 	sendsPlainHTTP := hop == explain.Hop{Protocol: explain.PlainHTTP}
 	var firstMismatch model.Finding
 	for _, backend := range backends {

@@ -14,8 +14,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// followRequest traces an HTTP request from the Ingress proxy that the connection has reached. From then on, the
-// verdict describes the request, not the connection.
+// followRequest traces an HTTP request from the Ingress proxy that the connection has reached. It matches the URL
+// against the Ingress rules and adds the rule's backends. From then on, the verdict describes the request, not the
+// connection.
 func (t *trace) followRequest() {
 	to := t.to
 	r := t.result
@@ -57,6 +58,7 @@ func (t *trace) followRequest() {
 		req.Route = match.EffectiveRule.String()
 		req.Ingress = match.Rule.Source.ObjectName
 		req.Service = pool.Service.String()
+		// The rule forwards to a host name or an IP address, not to a Service.
 		if pool.Host != "" {
 			req.Service = ""
 		}
@@ -66,6 +68,7 @@ func (t *trace) followRequest() {
 		}
 	}
 
+	// Another controller may take the backend from an annotation or an ExternalName. The trace ends there.
 	t.targetPortService = service
 	if t.APIOnly && match.Rule != nil && match.Rule.FirstPool().PortName == cause.UseAnnotationPort {
 		r.Deliver("the Ingress controller does what an annotation says about %s", match.Rule.FirstPool().Service.Name)
@@ -102,12 +105,14 @@ func (t *trace) setRequestVerdict(
 	r := t.result
 	req := r.HTTP
 
+	// The request succeeds if the proxy answers it itself, has backends, or forwards it to an external host.
 	verdict := explain.Refused
 	if match.RedirectsToHTTPS || match.DirectResponse || len(req.Backends) > 0 {
 		verdict = explain.Delivered
 	} else if match.Pool != nil && match.Pool.Ready() {
 		verdict = explain.Delivered
 		host := req.Host
+		// A snippet that omits the usual proxy headers also determines the Host header.
 		if run := match.Rule.SnippetResult; run != nil && run.OmitProxyHeaders {
 			host = match.Rule.Policy.Host.String()
 		}
@@ -124,6 +129,7 @@ func (t *trace) setRequestVerdict(
 
 	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", match.Outcome)
 	r.Advice = append(r.Advice, match.Advice...)
+	// Look for doubts if the request is forwarded, and for the root cause if it is refused.
 	switch {
 	case len(req.Backends) > 0 && service != nil:
 		t.recordBackendPath(match.Rule)
@@ -180,6 +186,7 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 	switch {
 	case finding.Code == model.BackendPortMissing:
 		return finding.Fixf("in %s, name a port of the Service: %s", match.Rule.Source, explain.FormatPorts(service))
+	// The rule fails closed, either because of the class's parameters or, in the next case, its own annotations.
 	case match.Rule.Controller != nil && !match.Rule.Controller.IsTakenOver() &&
 		len(match.Rule.Controller.FailClosedSettings) > 0:
 		finding.Fix = cause.InvalidParametersFix
@@ -204,6 +211,7 @@ func (t *trace) diagnoseWrongDestination(match route.Explanation) (finding model
 		}
 	}
 
+	// Suggest exposing a Service only if the query's namespace has no Ingress at all.
 	for ing := range t.Snapshot.Ingresses() {
 		if ing.Name.Namespace == t.to.Namespace {
 			return finding
@@ -322,6 +330,7 @@ func describeCertificate(match route.Explanation, defaultCert *model.Certificate
 func (t *trace) followStream(proxySvc *model.Service, f model.Frontend) bool {
 	r := t.result
 	streams := t.RoutePlan(t.proxyNode()).Streams(nil)
+	// Find the stream with this Service's class, protocol and port. Classes at the shared address count as "".
 	i := slices.IndexFunc(streams, func(s *route.Stream) bool {
 		class := ""
 		if s.Class.Placement == model.AtDedicatedAddress {

@@ -21,6 +21,7 @@ import (
 func (t *trace) checkProxyScheme() bool {
 	requestedPort := cmp.Or(t.result.Addr.Port(), explain.ParsePort(t.to.Port))
 	port := requestedPort
+	// The client may have used a NodePort, so look up the port of the proxy's Service.
 	if t.reachedProxyService != nil {
 		i := slices.IndexFunc(t.reachedProxyService.Ports, func(p model.Port) bool { return p.Name == t.result.Port })
 		if i >= 0 {
@@ -52,10 +53,12 @@ func (t *trace) checkLiteralPatterns(rules []*table.Rule, used *table.Rule) {
 		finding, start := cause.DiagnoseLiteralPattern(r.Source, cmp.Or(r.OriginalPath, r.Path), r.Type)
 		switch {
 		case finding.Text == "" || !strings.HasPrefix(path+"/", start):
+		// No rule matches, so the literal pattern is the cause of the failure.
 		case used == nil:
 			t.result.SetDiagnosis(finding)
 			t.result.Advice = append([]string{finding.String()}, t.result.Advice...)
 			return
+		// The request went to this very rule or to a less specific one, which may not be what the user meant.
 		case used == r || len(used.Path) < len(strings.TrimSuffix(start, "/")) || used.IsDefault:
 			t.result.AddDoubt(finding)
 			return
@@ -98,7 +101,8 @@ func (t *trace) checkHTTPProxyEnv() {
 	}
 }
 
-// followRedirects follows the proxy's own redirects while they stay in the cluster.
+// followRedirects follows the proxy's own redirects while they stay in the cluster. It traces each new URL separately,
+// and copies the outcome of the last one into the result.
 func (t *trace) followRedirects(w explain.World, q explain.Query) {
 	r := t.result
 	last := t
@@ -106,6 +110,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		return
 	}
 
+	// chain holds the URLs visited so far. The first is normalized like a redirect, so that a loop back to it is found.
 	chain := []string{cmp.Or(explain.ResolveRedirect(t.to.URL, t.to.URL.String()), t.to.URL).String()}
 	for last.result.Verdict == explain.Delivered && last.result.Target.RedirectURL != nil {
 		to := last.result.Target.RedirectURL
@@ -130,6 +135,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		}
 
 		last = next
+		// Finalize the last trace, or one with a bad certificate. That fails the request and so ends the loop.
 		if last.result.Target.RedirectURL == nil || last.certificateProblem.Text != "" {
 			last.finalize()
 		}
@@ -162,6 +168,7 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	}
 
 	g := last.result.Gateway
+	// The default text is for a URL that redirects to itself. Replace it for a longer loop, or a Gateway's TLS listener.
 	switch {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
 		finding.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))

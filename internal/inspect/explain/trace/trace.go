@@ -113,6 +113,7 @@ func (t *trace) checkExternalNamePorts(s *model.Service) {
 // followService traces a destination of the form svc/NAME, which needs no DNS lookup.
 func (t *trace) followService() error {
 	svc := t.Snapshot.Service(t.to.Service)
+	// Ask DNS too, for its advice on a missing Service or a broken alias.
 	why, broken := dns.Explain(t.Snapshot, t.Zone, t.ServiceFQDN(t.to.Service))
 	switch {
 	case !t.IsNamespaceVisible(t.to.Service.Namespace):
@@ -185,13 +186,14 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		t.from.entryNode = n
 		t.result.Notef("this machine has a route to %s through %s", addr, n.Name)
 	}
-	// for external clients, `minikube tunnel` gives this address to Services
+	// Loopback means the client itself, except for external clients: `minikube tunnel` gives this address to Services.
 	if addr.IsLoopback() && t.from.Kind != explain.FromLAN {
 		t.followLoopback()
 		return nil
 	}
 
 	svc, frontend, ok := t.FrontendAt(t.result.Addr, t.to.Protocol)
+	// The user gave no protocol, so try UDP if there is no TCP frontend.
 	if !ok && t.to.ProtocolGuessed {
 		if svc, frontend, ok = t.FrontendAt(t.result.Addr, model.UDP); ok {
 			t.to.Protocol = model.UDP
@@ -199,6 +201,7 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		}
 	}
 
+	// A load balancer with ipMode Proxy has no frontend on the nodes. It connects to a NodePort or to the pods.
 	owner := t.ServiceByAddr(addr)
 	behindExternalBalancer := owner != nil && owner.Proxied && isProxyModeAddress(owner, addr)
 	if !ok && t.APIOnly && t.hops == 0 && behindExternalBalancer {
@@ -254,7 +257,7 @@ func (t *trace) noteAddressConflicts(s *model.Service) {
 }
 
 // resolvePort returns the port number. If the port is a name or missing, it comes from the Service that has the
-// address.
+// address. The result is 0 if the query is only a name, and no Service provides a port.
 func (t *trace) resolvePort(addr netip.Addr) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
@@ -279,7 +282,9 @@ func (t *trace) resolvePort(addr netip.Addr) (uint16, error) {
 	return t.resolveServicePort(svc)
 }
 
-// resolveServicePort returns the number of the destination's port in a Service that has ports.
+// resolveServicePort returns the number of the destination's port in a Service that has ports. If the query has no
+// port, it takes the first one with a fitting protocol. If the protocol was only guessed, it switches to that of the
+// port.
 func (t *trace) resolveServicePort(svc *model.Service) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil

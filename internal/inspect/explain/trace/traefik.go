@@ -32,6 +32,7 @@ func (t *trace) startAtTraefik() bool {
 		return false
 	}
 
+	// Assume that the request reaches Traefik, and undo that if Traefik does not take it.
 	t.result.Verdict = explain.Delivered
 	if !t.followTraefik() {
 		t.result.Verdict = ""
@@ -46,6 +47,7 @@ func (t *trace) startAtTraefik() bool {
 // followTraefik follows a request through Traefik's routes. It returns false if an Ingress or a Gateway is more likely
 // to take it.
 func (t *trace) followTraefik() bool {
+	// A proxy Service without a selector is not Traefik's.
 	reachedOtherProxy := t.reachedProxyService != nil && t.reachedProxyService.Selector == ""
 	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || reachedOtherProxy || t.Traefik().IsAbsent() {
 		return false
@@ -62,6 +64,7 @@ func (t *trace) followTraefik() bool {
 		return c.Matches == netpol.Yes
 	})
 	unknownToTraefik := len(candidates)+len(hostRoutes) == 0
+	// Leave the request to Ingresses and Gateways if only they match for sure, or if Traefik has nothing for it.
 	if (hasOtherRule && !traefikMatches) || (unknownToTraefik && t.hasIngresses()) {
 		t.recordUncertainRoute(candidates)
 		return false
@@ -117,6 +120,7 @@ func (t *trace) chooseTraefikRoute(
 			t.recordUncertainRoute(candidates[i:])
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
+			// This route matches, but the next one may tie with it. For the last route, next is the route itself.
 			next := candidates[min(i+1, len(candidates)-1)]
 			if next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
 				t.result.RecordUnknown(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either",
@@ -169,6 +173,7 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 	r.NotChecked.Add(model.Unchecked.Findings(route.Unchecked...)...)
 	r.RecordUnknown(cmp.Or(route.Caveats...))
 
+	// uncheckedBackend names a target whose endpoints are unknown, such as a service of another Traefik provider.
 	uncheckedBackend := route.Provider
 	failedFraction := 0.0
 	var rootCause model.Finding
@@ -180,6 +185,7 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 		case s == nil:
 			uncheckedBackend = "Service " + b.Service.String()
 			r.RecordUnknown(facts.TraefikCaveatf("this account may not read %s", uncheckedBackend))
+		// Traefik.Problems has ruled out a wrong port, so this is an ExternalName Service.
 		case port == nil:
 			uncheckedBackend = s.ExternalName
 			if !b.FollowsExternalName {
