@@ -72,6 +72,7 @@ func dedupeCalls(calls []facts.Call) []facts.Call {
 		return cmp.Or(model.CompareBool(a.Port == 0, b.Port == 0), model.CompareBool(a.Guessed, b.Guessed))
 	})
 
+	// Calls with a port sort first. Each one marks its bare host as seen too, which is the Address of a portless call.
 	seen := map[string]bool{}
 	return slices.DeleteFunc(calls, func(c facts.Call) bool {
 		isDuplicate := seen[c.Address()]

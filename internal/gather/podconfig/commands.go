@@ -26,6 +26,7 @@ func (s *scanner) scanCommandArgs(command, arguments string, offset int) {
 	}
 
 	switch command {
+	// In an nginx configuration, "upstream NAME" declares a name that only looks like a host.
 	case "upstream":
 		s.nginxUpstreams[wordRE.FindString(arguments)] = true
 	case "nc", "ncat", "netcat":
@@ -76,6 +77,7 @@ var (
 func normalizeLine(line string) string {
 	if strings.Contains(line, ",") {
 		for _, m := range sqlServerRE.FindAllStringSubmatchIndex(line, -1) {
+			// m[4]:m[5] is the comma. m[2]:m[3] is the optional "tcp:" prefix, which is blanked out.
 			line = line[:m[4]] + ":" + line[m[5]:]
 			if m[2] >= 0 {
 				line = line[:m[2]] + "    " + line[m[3]:]

@@ -25,6 +25,7 @@ func (s *scanner) stripComment(line string) (text string, inPassword bool) {
 		text, _, _ = strings.Cut(text, " ; ")
 	}
 
+	// Once a possible password is wrapped with a backslash, the flag stays set for each further wrapped line.
 	mayHavePassword := passwordStartRE.MatchString(text)
 	s.wordContinues = (s.wordContinues || mayHavePassword) && endsInWrappedWord(text)
 	if s.wordContinues {
@@ -34,6 +35,7 @@ func (s *scanner) stripComment(line string) (text string, inPassword bool) {
 		return text, false
 	}
 
+	// An @ in the comment, or in the first word of the next line, may be the end of user:password@host.
 	comment := line[len(text):]
 	nextLines := s.Text[s.lineOffset+len(line):]
 	return text, strings.Contains(comment, "@") || passwordEndRE.MatchString(nextLines)
@@ -44,8 +46,9 @@ func endsInWrappedWord(line string) bool {
 	return strings.Contains(line, `\`) && wrappedWordRE.MatchString(line)
 }
 
-// skipCredentials reads a line up to its last @, and returns the offset at which addresses may follow. The @ either
-// ends a password, as in user:password@tcp(db:3306), or is part of one, as in Server=db;Password=a@b.
+// skipCredentials handles a line whose last @ is at lastAt, and returns the offset at which addresses may follow. The @
+// either ends a password, as in user:password@tcp(db:3306), or is part of one, as in Server=db;Password=a@b. It also
+// updates the current key.
 func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue bool) int {
 	before := line[from:lastAt]
 
@@ -57,6 +60,7 @@ func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue boo
 			continue
 		}
 
+		// The words before the key may hold addresses. Scan them unless a password may have started among them.
 		if !passwordStartRE.MatchString(before[:keyEnd]) {
 			s.scanWords(line[:from+keyStart], from, expectValue)
 		}
@@ -64,7 +68,8 @@ func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue boo
 		return lastAt + indexOrEnd(line[lastAt:], " \t")
 	}
 
-	// Otherwise the @ ends user:password, and an address may follow it.
+	// Otherwise the @ ends user:password, and an address may follow it. If the line has no key of its own yet, its first
+	// word is the key. "@tcp(" in a MySQL DSN always precedes an address.
 	if fields := strings.Fields(before); len(fields) > 0 && s.key == s.parentKey {
 		s.key = wordRE.FindString(fields[0])
 	}

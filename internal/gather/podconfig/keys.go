@@ -81,7 +81,8 @@ func classifyKey(name string) keyRole {
 }
 
 // keyStem returns the part of a name that a host setting and its port setting share, such as "db" for DB_HOST and
-// DB_PORT. Digits are part of the stem, so that DB1_HOST and DB2_HOST differ.
+// DB_PORT. Digits are part of the stem, so that DB1_HOST and DB2_HOST differ. For any other kind of name, it returns a
+// stem that no port setting has.
 func keyStem(name string) (stem string, isPort bool) {
 	text := strings.Join(splitName(name), "")
 	text = strings.TrimSuffix(text, "number")

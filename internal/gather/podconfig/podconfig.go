@@ -132,8 +132,9 @@ func (c containerReader) configMapData(configMap string) map[string]string {
 	return nil
 }
 
-// expandVariables replaces references to variables with their values. It does not expand credentials, because only
-// their names mark them as secret.
+// expandVariables replaces references to variables with their values. A variable that is unknown, too long, multi-line
+// or a credential becomes unresolvedVariable. Only its name marks a credential as secret, and expansion would lose that
+// name.
 func (c containerReader) expandVariables(text string) string {
 	if !strings.Contains(text, "$") && !strings.Contains(text, "{{") && !strings.Contains(text, "%(") {
 		return text
@@ -141,7 +142,7 @@ func (c containerReader) expandVariables(text string) string {
 
 	bytesLeft := maxExpandedLen - len(text)
 	return variableRefRE.ReplaceAllStringFunc(text, func(written string) string {
-		name, _, _ := strings.Cut(strings.Trim(written, "$(){}"), ":") // without a default
+		name, _, _ := strings.Cut(strings.Trim(written, "$(){}"), ":") // drop the default in ${NAME:-default}
 		v, ok := c.variables[name]
 		if !ok || classifyKey(name) == roleSecret || len(v.Text) > bytesLeft || strings.Contains(v.Text, "\n") {
 			return unresolvedVariable

@@ -89,6 +89,7 @@ func scanValue(v Value, envPorts map[portScope]portSetting) []facts.Call {
 
 	s.completePorts(envPorts)
 
+	// Drop the names of nginx upstream blocks. A name with an explicit port is a real host.
 	return slices.DeleteFunc(s.calls, func(call facts.Call) bool {
 		return s.nginxUpstreams[call.Host] && call.PortSetting == facts.Setting{}
 	})
@@ -126,6 +127,7 @@ func (s *scanner) findPort(scope portScope, envPorts map[portScope]portSetting) 
 	return portSetting{}, false
 }
 
+// scanLine records the calls in one line. It skips comments, and lines that may end in the middle of a password.
 func (s *scanner) scanLine(line string) {
 	text := strings.TrimLeft(line, " \t")
 	if strings.TrimSpace(text) == "" || text[0] == '#' || text[0] == ';' || strings.HasPrefix(text, "//") {
@@ -178,6 +180,7 @@ func findSchemes(line string) (schemes [][]int) {
 			sincePrevious := line[schemes[len(schemes)-1][1]:match[0]]
 			rest := line[match[1]:]
 			restOfWord := rest[:indexOrEnd(rest, " \t")]
+			// No space since the previous scheme, and an @ still to come: this may be inside user:password@host.
 			if !strings.ContainsAny(sincePrevious, " \t") && strings.Contains(restOfWord, "@") {
 				continue
 			}
@@ -193,7 +196,8 @@ func (s *scanner) trackBlock(line string) {
 	text := strings.TrimLeft(line, " \t-")
 	indent := len(line) - len(text)
 
-	// A list item or an INI section starts a new block at the same indentation.
+	// Close the blocks that this line has left. A list item or an INI section also closes the block at its own
+	// indentation.
 	startsBlock := strings.Contains(line[:indent], "-") || strings.HasPrefix(text, "[")
 	for len(s.blocks) > 0 {
 		top := s.blocks[len(s.blocks)-1]
@@ -206,6 +210,7 @@ func (s *scanner) trackBlock(line string) {
 		s.blocks = s.blocks[:len(s.blocks)-1]
 	}
 
+	// A line that is indented further opens a new block.
 	if n := len(s.blocks); n == 0 || s.blocks[n-1].indent < indent {
 		s.blocks = append(s.blocks, block{indent: indent, id: s.lineOffset})
 	}
@@ -242,6 +247,7 @@ func (s *scanner) scanURL(rawScheme, rest string, offset int) (length int) {
 	}
 	hosts = hosts[:indexOrEnd(hosts, ";&")]
 
+	// A URL may list several hosts. With a scheme such as mongodb+srv, the name is an SRV record and not a host.
 	for hostPort := range strings.SplitSeq(hosts, ",") {
 		m := hostPortRE.FindStringSubmatch(hostPort)
 		if m == nil || strings.HasSuffix(rawScheme, "+srv") {
@@ -255,6 +261,7 @@ func (s *scanner) scanURL(rawScheme, rest string, offset int) (length int) {
 			Port:    parsePort(port),
 			Guessed: s.Kind != KindEnv && s.currentRole() < roleAddress,
 		}
+		// Without a port, use the scheme's default, which a port setting may still override.
 		if !strings.HasPrefix(hostPort[len(host):], ":") {
 			call.Port = facts.DefaultPort(scheme)
 			if call.Port != 0 {
@@ -303,6 +310,7 @@ func (s *scanner) scanWords(line string, from int, expectValue bool) {
 			separator = line[end : from+words[i+1][0]]
 		}
 
+		// A lone colon, or the dash of a YAML list item, announces a value for the current key.
 		if word == ":" || (word == "-" && s.Kind == KindFile) {
 			expectValue = s.key != ""
 			continue
@@ -313,6 +321,7 @@ func (s *scanner) scanWords(line string, from int, expectValue bool) {
 			// A word that other words follow may be part of a sentence, unless its key is on the same line.
 			isWholeValue := expectValue && (isLast || !s.isKeyInherited() || strings.Contains(separator, ","))
 			if s.scanValueWord(word, start, isWholeValue) {
+				// More values for the same key may follow, until a semicolon.
 				expectValue = expectValue && !strings.Contains(separator, ";")
 				continue
 			}
@@ -327,6 +336,7 @@ func (s *scanner) scanWords(line string, from int, expectValue bool) {
 			continue
 		}
 
+		// The word is no address, so it may be a command such as psql, or the key of the next word.
 		s.scanCommandArgs(word, line[end:], start)
 		s.key = strings.TrimSuffix(word, ":")
 		isFluentBitHost := s.Kind == KindFile && len(words) == 2 && strings.EqualFold(word, "host") // "Host db"
@@ -351,6 +361,7 @@ func (s *scanner) isKeyInherited() bool {
 // scanValueWord records a word if it is a host or a port, and reports whether it is one. isWholeValue is true if the
 // word is the entire value of its key, and not part of a sentence.
 func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool {
+	// Under a key such as DB_PORT, remember the port for the host setting with the same stem.
 	stem, isPortKey := keyStem(s.key)
 	if isPortKey && (parsePort(word) != 0 || word == unresolvedVariable) {
 		scope := portScope{stem: stem, block: s.blockID()}
@@ -370,18 +381,19 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 
 	role := s.currentRole()
 	hasPort := strings.HasPrefix(word[len(host):], ":")
+	// The call is only a guess unless the key names an address or a host, or the host is a Service's DNS name.
 	call := facts.Call{Host: host, Port: parsePort(port), Guessed: role < roleAddress && !inCluster}
 	switch {
-	case hasPort && call.Port == 0 && port != unresolvedVariable:
+	case hasPort && call.Port == 0 && port != unresolvedVariable: // the text after the colon is no port
 		return false
 	case call.Guessed && call.Port < 20: // redis:7 is an image
 		return false
 	case hasPort:
 		s.recordCall(call, offset, portFinal)
 		return true
-	case role >= roleAddress && isWholeValue:
+	case role >= roleAddress && isWholeValue: // a name without a port, under a key such as DB_HOST or DB_ADDR
 		call.Guessed = role != roleHost && !inCluster
-	case !inCluster:
+	case !inCluster: // any other bare word counts only if it is a Service's DNS name
 		return false
 	}
 
@@ -415,6 +427,7 @@ func (s *scanner) recordCall(call facts.Call, offset int, source portSource) {
 	}
 
 	call.HostSetting = s.settingAt(offset)
+	// Either leave the port for completePorts to fill in, or record that it is written next to the host.
 	if source == portFromSetting {
 		stem, _ := keyStem(s.key)
 		s.callsWithoutPort[len(s.calls)] = portScope{stem: stem, block: s.blockID()}
@@ -439,7 +452,7 @@ func isRemoteHost(host string) bool {
 func (s *scanner) settingAt(offset int) facts.Setting {
 	offset += s.lineOffset
 
-	// Each word of a command is in a field of its own.
+	// Each word of a command is in a field of its own. Find the last word that starts at or before the offset.
 	setting := s.Setting
 	fieldStart := 0
 	for start, field := range s.WordFields {
