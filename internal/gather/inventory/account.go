@@ -41,6 +41,8 @@ func newAccountReader(ctx context.Context, api source.Reader, namespaces []strin
 	}
 }
 
+// Each yields the objects that the account may read. If the query is forbidden, it records that and tries a.namespaces
+// one by one.
 func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	isKind := func(b source.BGPKind) bool { return b.IsOneOf(k) }
 	switch {
@@ -68,6 +70,7 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 			err = a.eachEndpointsAsSlice(ctx, q, yield)
 		}
 		if err == nil {
+			// The kind stays forbidden cluster-wide, but this namespace is now listed as readable.
 			a.recordForbidden(k, q.Namespace)
 		} else if !source.IsUnreadable(err) {
 			return fmt.Errorf("in namespace %s: %w", q.Namespace, err)
@@ -91,6 +94,7 @@ func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield
 	case isMainConfig && source.IsUnreadable(err):
 		a.recordForbidden(source.ConfigMapKind)
 	case isMainConfig && err == nil:
+		// The lookup under the usual name was allowed. Also try RKE2's name.
 		q.Name = source.RKE2DNSConfigName
 		return a.eachConfigMap(ctx, q, func(o source.Object) {
 			renamed := *o.(*corev1.ConfigMap)
@@ -101,6 +105,7 @@ func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield
 		return err
 	}
 
+	// Only a forbidden ConfigMap gets here.
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -126,7 +131,8 @@ func (a *accountReader) canReadServices(namespace string) bool {
 	return a.canRead(source.ServiceKind.Resource, namespace) && a.canRead(source.EndpointSliceKind.Resource, namespace)
 }
 
-// unseenReason is the UnseenReasonFunc for the objects that Gateways, routes and classes refer to.
+// unseenReason returns why an object may exist although it was not read, or "" if the account could have read it. It is
+// used for the objects that Gateways, routes and classes refer to.
 func (a *accountReader) unseenReason(o model.ObjectRef) string {
 	seen := a.canRead(cmp.Or(gatewayResource(o.Kind), source.NamespaceKind.Resource), o.Namespace)
 	if o.Kind == source.ConfigMapKind.Name {
@@ -138,7 +144,8 @@ func (a *accountReader) unseenReason(o model.ObjectRef) string {
 	return "this account may not read it"
 }
 
-// missingPermission is the UnseenReasonFunc for the objects that a user can ask about. It names the missing permission.
+// missingPermission names the permission that the account lacks to list an object, or returns "". It is used for the
+// objects that a user can ask about.
 func (a *accountReader) missingPermission(o model.ObjectRef) string {
 	resource := cmp.Or(gatewayResource(o.Kind), map[string]string{"Ingress": "ingresses", "Node": "nodes"}[o.Kind])
 	if a.canRead(resource, o.Namespace) {

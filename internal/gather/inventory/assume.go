@@ -17,7 +17,7 @@ import (
 )
 
 // completeAndConvert synthesizes the objects that routes need and that probably exist, and returns all objects in
-// converted form. It may add namespaces and labels to namespaces.
+// converted form. It also adds missing namespaces and assumed labels to the given map.
 func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespace) (objects []*gateway.Object) {
 	sortedRefs := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(g.objects), model.ObjectRef.Compare) }
 	readRefs := sortedRefs()
@@ -47,6 +47,7 @@ func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 		}
 	}
 
+	// Sort again, to include the synthesized objects.
 	for _, o := range sortedRefs() {
 		u := g.objects[o]
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // v1 has all fields of the older versions
@@ -102,8 +103,8 @@ func (g *gatewayObjects) assumeParents(route model.ObjectRef) {
 		if g.objects[parent] == nil {
 			why := g.unseenReason(parent)
 			switch {
-			case why == "":
-			case parent.Kind == model.KindListenerSet:
+			case why == "": // the parent really is missing
+			case parent.Kind == model.KindListenerSet: // only record the assumption; no ListenerSet is generated
 				g.assumptions[parent] = facts.Assumption{Synthesized: true}
 				g.addAssumptionf(parent, "%s and its routes: %s", parent, why)
 			default:
@@ -133,6 +134,7 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 		})
 	}
 
+	// addListener points the parentRef at the listener for a protocol and port, and creates that listener if needed.
 	addListener := func(protocol string, port int64) {
 		name := fmt.Sprintf("%s-%d", strings.ToLower(protocol), port)
 		parent["sectionName"] = name
@@ -163,9 +165,11 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 		hint += fmt.Sprint(port)
 	}
 
+	// From here on, the parentRef selects its listener by sectionName alone.
 	delete(parent, "port")
 	switch {
 	case kind != model.KindHTTPRoute && kind != model.KindGRPCRoute:
+		// A TLS, TCP or UDP route. If it names no port, take the first free one from 443 (TLS) or 10000.
 		if !hasPort && protocol == "TLS" {
 			port = 443
 		} else if !hasPort {
@@ -185,6 +189,7 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	case plainListener.MatchString(hint):
 		addListener("HTTP", 80)
 	default:
+		// Nothing hints at the protocol, so attach the route to both listeners.
 		addListener("HTTP", 80)
 		addListener("HTTPS", 443)
 		delete(parent, "sectionName")
@@ -257,6 +262,7 @@ func (g *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[stri
 			for _, e := range selector.objectList("matchExpressions") {
 				values, _, _ := unstructured.NestedStringSlice(e, "values")
 				if operator := e.stringField("operator"); operator == "In" || operator == "Exists" {
+					// Take the first allowed value. "Exists" has no values, so the label is left empty.
 					assume(e.stringField("key"), append(values, "")[0])
 				}
 			}

@@ -32,6 +32,8 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 			ing = convertWithoutNginxAnnotations(o)
 		}
 
+		// The redirect and path defaults of nginx stay if the controller may be nginx. Requests for unsupported access
+		// protection stay only if the controller is known to be nginx or minato.
 		usesNginx := isNginxLike(controller) || isNginxLike(ing.Class)
 		mayUseNginx := ing.UseRegex || (ing.Class == "" && hasNginxClass)
 		if !usesNginx && !mayUseNginx {

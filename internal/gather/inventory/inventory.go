@@ -44,7 +44,7 @@ type Inventory struct {
 	NodesByExternalIP map[netip.Addr]netip.Addr     // maps a node's external IPs to its internal IP
 	KubeProxyConfig   string                        // kube-proxy's configuration file, if any
 	FlannelVXLAN      map[string]bool               // by node: whether it uses Flannel's VXLAN backend
-	CalicoTunnels     map[string][]netip.Addr       // see explain.World
+	CalicoTunnels     map[string][]netip.Addr       // by node: the addresses of its Calico tunnels
 	PolicyEngine      *netpol.EngineState           // set if `minato up` enforces NetworkPolicies
 	MachineAddrs      []netip.Addr                  // the addresses of model.HostDNSName under `minato up`
 
@@ -114,6 +114,7 @@ func newCollector(from source.Reader, pods *podlookup.Lookup, unseen UnseenReaso
 
 // load fills the Inventory. amend may change the objects before the snapshot is built from them.
 func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
+	// These kinds are read only for the side effect: c.Each records every object that passes through.
 	for _, k := range []source.Kind{source.IngressClassKind, source.ServiceCIDRKind} {
 		if err := c.Each(ctx, k, source.Query{}, func(source.Object) {}); err != nil {
 			return source.Query{}.WrapError(k, err)
@@ -165,6 +166,7 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 
 func isCorefile(q source.Query) bool { return q.Namespace == source.DNSConfigNamespace }
 
+// Each passes every object to recordObject, and yields all but Ingresses and Gateway API objects.
 func (c *collector) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	withheld := k.IsOneOf(source.IngressKind) || k.IsGatewayAPI()
 	return c.reader.Each(ctx, k, q, func(o source.Object) {
@@ -197,6 +199,7 @@ func (c *collector) recordObject(k source.Kind, o source.Object) {
 		if k.IsGatewayAPI() {
 			c.gateways.add(o)
 		} else if k.Name == "IPAddressPool" && c.poolNamespace != metallb.PoolConfigNamespace {
+			// If several namespaces have pools, PoolConfigNamespace wins.
 			c.poolNamespace = o.GetNamespace()
 		}
 	}
@@ -207,7 +210,7 @@ func (c *collector) addNode(o *corev1.Node) {
 	n := source.ConvertNode(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
 
-	// With WireGuard, a node still has the address of its other tunnel.
+	// Collect the addresses of all tunnel types: with WireGuard, a node still has the address of its other tunnel.
 	for _, kind := range []string{"IPv4WireguardInterface", "IPv6WireguardInterface", "IPv4VXLANTunnel",
 		"IPv6VXLANTunnel", "IPv4IPIPTunnel"} {
 		if a, err := netip.ParseAddr(o.Annotations["projectcalico.org/"+kind+"Addr"]); err == nil {
@@ -215,6 +218,7 @@ func (c *collector) addNode(o *corev1.Node) {
 		}
 	}
 
+	// Any address that ConvertNode did not keep counts as external. Map it to the internal IP of the same family.
 	for _, address := range o.Status.Addresses {
 		a, err := netip.ParseAddr(address.Address)
 		internalIP := n.Addr(a.Is6())

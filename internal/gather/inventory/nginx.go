@@ -33,6 +33,7 @@ func (c *collector) setIngresses(b *source.Batch) {
 	otherClasses := map[string]bool{}
 	for _, i := range ingresses {
 		if i.Class != "" && c.nginxClasses[i.Class] == nil {
+			// In TakeOverConfigMap, "CLASS=none" means that the class has no ConfigMap.
 			otherClasses[i.Class+"=none"] = true
 		}
 	}

@@ -17,6 +17,8 @@ func (c *collector) setParameters(ctx context.Context, b *source.Batch) {
 	c.setGatewayParameters(ctx, b)
 }
 
+// setIngressClassParameters adds minato's IngressClasses that have parameters, and their ConfigMaps, to a batch. If a
+// ConfigMap could not be read, each Ingress of that class gets a finding.
 func (c *collector) setIngressClassParameters(ctx context.Context, b *source.Batch) {
 	for _, class := range c.classesWithParameters {
 		b.IngressClasses.Set(source.ConvertIngressClass(class))
@@ -37,6 +39,8 @@ func (c *collector) setIngressClassParameters(ctx context.Context, b *source.Bat
 	}
 }
 
+// setGatewayParameters adds the parameter ConfigMaps of minato's Gateways and their classes to a batch. If a ConfigMap
+// could not be read, it records an assumption about the Gateway.
 func (c *collector) setGatewayParameters(ctx context.Context, b *source.Batch) {
 	gateways := &c.gateways
 	for _, o := range slices.SortedFunc(maps.Keys(gateways.objects), model.ObjectRef.Compare) {

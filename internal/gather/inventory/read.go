@@ -36,6 +36,7 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 	}
 
 	if !account.canReadServices("") && len(c.LimitedToNamespaces) == 0 {
+		// No Services could be read anywhere. Name the first requested namespace in the error, or else "default".
 		namespace := append(namespaces, corev1.NamespaceDefault)[0]
 		return nil, fmt.Errorf("this account may not list services and endpointslices in namespace %s; choose another "+
 			"namespace with -n, or let an administrator run: kubectl -n %[1]s create rolebinding NAME --clusterrole=view "+
@@ -48,7 +49,9 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 // look like a misconfiguration.
 func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
 	c.ForbiddenResources = slices.Sorted(maps.Keys(account.allowedNamespaces))
-	visible := slices.DeleteFunc(slices.Clone(account.namespaces), func(n string) bool { return !account.canReadServices(n) })
+	visible := slices.DeleteFunc(slices.Clone(account.namespaces), func(n string) bool {
+		return !account.canReadServices(n)
+	})
 	if !account.canReadServices("") {
 		c.LimitedToNamespaces = visible
 		c.Pods.Namespaces = visible
@@ -66,6 +69,7 @@ func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
 		c.Classes = nil
 	}
 	if slices.ContainsFunc(c.ForbiddenResources, IsMetalLBResource) {
+		// The MetalLB configuration is incomplete, so behave as if there were no pools.
 		c.poolNamespace = ""
 	}
 }
@@ -81,6 +85,7 @@ func guessNodes(
 	endpointSlices []*source.SliceObject, pods *podlookup.Lookup, namespaces []string,
 ) (nodes []*model.Node) {
 	byName := map[string]*model.Node{}
+	// add creates a node the first time that its name is seen, and sets its address if one is given.
 	add := func(name, zone string, a netip.Addr) {
 		if byName[name] == nil && name != "" {
 			byName[name] = &model.Node{Name: name, Zone: zone, Ready: true}
