@@ -42,7 +42,7 @@ func (s *workloadSamples) add(o *corev1.Pod, p model.Pod) {
 func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
 	// Listing the pods fills p.samples.
 	switch {
-	case p.preloaded != nil:
+	case p.preloaded != nil: // already filled
 	case namespace == "":
 		p.listPodsEverywhere(source.Query{})
 	default:
@@ -65,8 +65,9 @@ func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
 	return callers
 }
 
-// configMapsUsedBy returns the ConfigMaps that the workloads refer to. For several namespaces it first tries a single
-// list in scope, and falls back to one list per namespace.
+// configMapsUsedBy returns the ConfigMaps that the workloads refer to. If the workloads span several namespaces, it
+// first tries a single list request for scope ("" is the whole cluster). Otherwise, or if that fails, it sends one
+// request per namespace.
 func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map[model.ObjectName]*corev1.ConfigMap {
 	if p.Client == nil {
 		return p.preloaded.configMaps
@@ -74,6 +75,7 @@ func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map
 
 	used := map[model.ObjectName]*corev1.ConfigMap{}
 	namespaces := map[string]bool{}
+	// Run podconfig.Values only to learn which ConfigMaps it asks for. Their entries stay nil until keep fills them.
 	for _, w := range workloads {
 		podconfig.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}] = nil

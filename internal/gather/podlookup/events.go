@@ -14,8 +14,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Warnings returns the newest Warning Event of each reason about an object, as a line that also names the reporting
-// component.
+// Warnings returns the Warning Events about an object, only the newest for each reason. Each is one line that also
+// names the reporting component.
 func (p *Lookup) Warnings(kind string, name model.ObjectName) (texts []string) {
 	seen := map[string]bool{}
 	for _, e := range p.listWarningEvents(kind, name) {

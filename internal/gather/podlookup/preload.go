@@ -32,19 +32,23 @@ type objectIndex struct {
 // labelKey is a "key=value" label in a namespace. An empty namespace or label matches all.
 type labelKey struct{ namespace, label string }
 
-// Add makes p answer from objects instead of asking the API. It ignores objects of other kinds.
+func newObjectIndex() *objectIndex {
+	return &objectIndex{
+		byName:          map[model.ObjectName]model.Pod{},
+		byLabel:         map[labelKey][]int{},
+		sliceOwners:     map[string]map[string]string{},
+		policies:        map[string][]model.NetworkPolicy{},
+		namespaceLabels: map[string]map[string]string{},
+		byAddr:          map[netip.Addr][]int{},
+		byNode:          map[string][]int{},
+		configMaps:      map[model.ObjectName]*corev1.ConfigMap{},
+	}
+}
+
+// Add makes p answer from the given objects instead of asking the API. It ignores kinds that a Lookup does not serve.
 func (p *Lookup) Add(objects ...runtime.Object) {
 	if p.preloaded == nil {
-		p.preloaded = &objectIndex{
-			byName:          map[model.ObjectName]model.Pod{},
-			byLabel:         map[labelKey][]int{},
-			sliceOwners:     map[string]map[string]string{},
-			policies:        map[string][]model.NetworkPolicy{},
-			namespaceLabels: map[string]map[string]string{},
-			byAddr:          map[netip.Addr][]int{},
-			byNode:          map[string][]int{},
-			configMaps:      map[model.ObjectName]*corev1.ConfigMap{},
-		}
+		p.preloaded = newObjectIndex()
 	}
 
 	index := p.preloaded
@@ -76,7 +80,9 @@ func (p *Lookup) Add(objects ...runtime.Object) {
 	}
 }
 
+// addPod appends a pod to h.pods, and records its position there in each index.
 func (h *objectIndex) addPod(pod model.Pod) {
+	// An empty label finds all pods of a namespace. An empty namespace finds a label in the whole cluster.
 	keys := []labelKey{{pod.Namespace, ""}}
 	for k, v := range pod.Labels {
 		keys = append(keys, labelKey{pod.Namespace, k + "=" + v}, labelKey{"", k + "=" + v})
@@ -126,8 +132,8 @@ func (p *Lookup) Preload() {
 		return
 	}
 
-	loaded := &Lookup{}
-	loaded.Add() // allocates the index
+	// Collect into a scratch Lookup, so that p stays unchanged if one of the lists fails.
+	loaded := &Lookup{preloaded: newObjectIndex()}
 	for _, k := range []source.Kind{source.NetworkPolicyKind, source.NamespaceKind, source.PodKind} {
 		err := kube.ClientReader(p.Client).Each(p.Ctx, k, source.Query{}, func(o source.Object) { loaded.Add(o) })
 		if err != nil {
@@ -135,7 +141,9 @@ func (p *Lookup) Preload() {
 		}
 	}
 
-	loaded.preloaded.sliceOwners = nil // rarely needed, so SliceOwners reads them on demand
+	// All lists succeeded, so adopt the results. EndpointSlices are rarely needed and were not listed; a nil map makes
+	// SliceOwners read them on demand.
+	loaded.preloaded.sliceOwners = nil
 	p.preloaded = loaded.preloaded
 	p.samples = loaded.samples
 	p.err = errors.Join(p.err, loaded.err)

@@ -23,6 +23,7 @@ func (p *Lookup) PlaceholderPods(namespace string) []model.Pod {
 	}
 
 	return memoize(&p.placeholderPods, namespace, func() (pods []model.Pod) {
+		// add appends a placeholder if the workload has no pods. failure is the reason from its status, if any.
 		add := func(kind, name string, wanted *int32, have int32, t *corev1.PodTemplateSpec, failure string) {
 			switch {
 			case have > 0:
