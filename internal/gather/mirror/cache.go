@@ -33,6 +33,7 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	c.mu.Lock()
+	// All entries expire together: the whole cache is emptied once it is MaxAge old.
 	if time.Since(c.resetAt) >= MaxAge {
 		c.resetAt = time.Now()
 		c.responses = map[string]cachedResponse{}
@@ -47,6 +48,7 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 
+	// cached is a copy, so each caller gets a response with its own body reader.
 	cached.head.Body = io.NopCloser(bytes.NewReader(cached.body))
 	cached.head.Request = r
 	return &cached.head, nil

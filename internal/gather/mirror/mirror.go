@@ -154,8 +154,8 @@ func (m *Mirror) sortedStores() []*store {
 	})
 }
 
-// storeFor returns the store for a kind and namespace, and waits for its initial list. If that list was forbidden, it
-// is retried after MaxAge; after any other error, at the next call.
+// storeFor returns the store for a kind and namespace. It starts the store on first use, and waits for the initial
+// list. A forbidden list is retried after MaxAge; any other failed list is retried at the next call.
 func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) (*store, error) {
 	key := scope{k.Resource, namespace}
 	m.mu.Lock()
@@ -186,9 +186,11 @@ func (m *Mirror) runStore(c *store) {
 		c.keepUpToDate(m.ctx)
 		return
 	case apierrors.IsForbidden(c.firstErr):
+		// Keep the failed store for MaxAge, so that callers get the error without asking the API again.
 		close(c.listed)
 		_ = wake.Sleep(m.ctx, MaxAge) // the store is removed either way
 	default:
+		// Wake the waiting callers only after the store is removed, so that their next call starts a new one.
 		defer close(c.listed)
 	}
 

@@ -103,15 +103,18 @@ func (s *store) keepUpToDate(ctx context.Context) {
 			err = s.watch(ctx)
 		}
 
+		// The watch ran for a long time, so start the backoff over.
 		if time.Since(start) > maxBackoff {
 			backoff = minBackoff
 		}
 
 		switch {
 		case apierrors.IsForbidden(err):
+			// The account may list but not watch, so poll at the longest interval.
 			s.setState(true, nil)
 			backoff = maxBackoff
 		case err != nil && !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) && !apierrors.IsNotFound(err):
+			// Report the store as out of date. An expired resource version or a deleted CRD only needs a new list.
 			s.setState(false, fmt.Errorf("watch %s: %w", s.scope, err))
 		}
 
@@ -155,6 +158,7 @@ func (s *store) watch(ctx context.Context) error {
 		return err
 	}
 	defer w.Stop()
+	// Stop the watch when ctx is canceled, which ends the loop below. The deferred call unregisters that callback.
 	defer context.AfterFunc(ctx, w.Stop)()
 
 	s.setState(false, nil)
