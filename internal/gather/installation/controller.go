@@ -53,7 +53,8 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	byName := func(a, b *workload) int { return a.name.Compare(b.name) }
 	slices.SortFunc(c.workloads, byName)
 	slices.SortFunc(c.pods, byName)
-	// A pod without a known workload counts as a workload itself, and similar pods count as its replicas.
+	// Pods that no known workload owns become workloads of kind Pod. Further pods with the same arguments count as
+	// replicas.
 	for _, pod := range c.pods {
 		i := slices.IndexFunc(c.workloads, func(w *workload) bool { return w.ownsPod(pod) })
 		switch {
@@ -130,6 +131,8 @@ func (c *Cluster) assignClassesAndIngresses(ctrl *Controller) {
 		ctrl.Classes[0], ctrl.Classes[i] = ctrl.Classes[i], ctrl.Classes[0]
 	}
 
+	// specClasses are the values of spec.ingressClassName that the controller accepts. If no IngressClass belongs to the
+	// controller, it still serves Ingresses with the class annotation.
 	specClasses := slices.Clone(ctrl.Classes)
 	if len(ctrl.Classes) == 0 && c.classes[annotationClass] == nil {
 		ctrl.Classes = []string{annotationClass}
@@ -172,8 +175,8 @@ func (c *Cluster) assignIngresses(ctrl *Controller, annotationClass string, spec
 		}
 
 		ctrl.Ingresses[ing.Name] = ing
-		// minato goes by the annotation, so it must take over that class too. But not if an IngressClass has that name:
-		// minato would then also take the Ingresses of another controller.
+		// minato selects Ingresses by their class annotation, so it must take over that class too. Skip the class if an
+		// IngressClass has the same name: minato would then also take the Ingresses of another controller.
 		if ing.Class != "" && c.classes[ing.Class] == nil && !slices.Contains(ctrl.Classes, ing.Class) {
 			ctrl.Classes = append(ctrl.Classes, ing.Class)
 		}

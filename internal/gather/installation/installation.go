@@ -90,6 +90,7 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 		case k.IsOneOf(source.IngressKind, source.ServiceKind):
 			missing = append(missing, k.Resource)
 		default:
+			// The other kinds are optional. A nil entry records that the whole resource was not read.
 			c.unreadNames[unreadKind{k.Resource, reasonForbidden}] = nil
 			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
 		}

@@ -43,6 +43,8 @@ type previewReader struct {
 	searchError atomic.Value // see Preview.ConfigMapSearchError
 }
 
+// Each yields the objects of a query. An unreadable object is replaced by a placeholder, and an unreadable list is
+// empty.
 func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query, yield func(source.Object)) error {
 	if k.IsOneOf(source.IngressKind, source.IngressClassKind, source.ServiceKind) {
 		return r.listedObjects.Each(ctx, k, q, yield)
@@ -53,6 +55,7 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	case !source.IsUnreadable(err):
 		return err
 	case !q.IsSingleObject():
+		// Keep the message for Preview.ConfigMapSearchError.
 		r.searchError.Store(err.Error())
 		return nil
 	}

@@ -56,6 +56,7 @@ func (c *Cluster) servicesForWorkload(w *workload, controller *Controller) (serv
 		}
 	}
 
+	// The Service named by --publish-service comes first. The others follow from most to least exposed.
 	rank := func(s Service) int {
 		if s.Name.String() == controller.Flags.Value("publish-service") {
 			return -1
@@ -120,7 +121,7 @@ func convertService(svc *corev1.Service, container *corev1.Container) Service {
 			if len(s.SourceRanges) == 0 && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
 				s.SourceRanges = list
 			}
-		case bookkeepingAnnotation.MatchString(key):
+		case bookkeepingAnnotation.MatchString(key): // dropped
 		case exclusiveAnnotation.MatchString(key) && !isOptionAnnotation(key, svc.Annotations[key]):
 			s.ExclusiveAnnotations = append(s.ExclusiveAnnotations, key)
 			if !strings.HasPrefix(key, "external-dns.") {

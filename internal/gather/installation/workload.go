@@ -52,11 +52,14 @@ func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 	for i := range pod.Containers {
 		c := &pod.Containers[i]
 		words := slices.Concat(c.Command, c.Args)
+		// With `sh -c SCRIPT`, search the words of the script instead.
 		if shell := slices.Index(words, "-c"); shell >= 0 {
 			script := strings.Join(words[shell+1:], " ")
 			words = strings.Fields(strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(script))
 		}
 
+		// Look for the binary by its absolute path. Without one, binaryIndex is -1: the image decides, and all words count as
+		// arguments.
 		binaryIndex := slices.IndexFunc(words, func(word string) bool {
 			return path.Base(word) == nginxBinary && word[0] == '/'
 		})
@@ -79,7 +82,7 @@ func (w *workload) ownsPod(pod *workload) bool {
 	return strings.HasPrefix(pod.name.Name, w.name.Name[:min(len(w.name.Name), maxPodNamePrefix)])
 }
 
-// maxPodNamePrefix is the number of characters of a workload's name that its pods' names are guaranteed to start with.
+// maxPodNamePrefix is how much of a workload's name is sure to appear at the start of its pods' names.
 const maxPodNamePrefix = 47
 
 // variablePattern matches $(NAME), the shell forms ${NAME} and $NAME, and the escape $$.
