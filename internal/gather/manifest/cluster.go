@@ -64,6 +64,7 @@ func (s *Set) buildCluster() error {
 		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{servicesIPv4, servicesIPv6}},
 	})
 
+	// addNamespace creates a Namespace once, unless the files define a valid one. Cluster-scoped objects ("") need none.
 	namespaces := map[string]bool{"": true}
 	addNamespace := func(name string) {
 		if o := s.byKey[objectKey{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {
@@ -85,6 +86,7 @@ func (s *Set) buildCluster() error {
 		}
 	}
 
+	// All pods exist now, so the Services can get their addresses and EndpointSlices.
 	for _, o := range s.objects {
 		switch t := o.typed.(type) {
 		case *corev1.Service:
@@ -123,6 +125,7 @@ func (s *Set) addSystemObjects() {
 
 	for _, o := range system.objects {
 		if existing := s.byKey[o.objectKey]; existing == nil || existing.rejected {
+			// Without a document, the object counts as synthetic.
 			o.doc = nil
 			s.addObject(o)
 		}
@@ -197,6 +200,7 @@ func (s *Set) reserveAddresses(o *object, a *allocator) {
 		}
 	}
 
+	// Several objects may use these addresses. A nil owner only keeps the allocator from handing them out.
 	for _, ip := range shared {
 		if _, known := a.owners[ip]; !known {
 			a.owners[ip] = nil
@@ -299,6 +303,7 @@ func setFamilies(spec *corev1.ServiceSpec) {
 		spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol}
 	}
 
+	// The API server defaults a headless Service without a selector to dual-stack.
 	policy := corev1.IPFamilyPolicySingleStack
 	if spec.ClusterIP == corev1.ClusterIPNone && len(spec.Selector) == 0 {
 		policy = corev1.IPFamilyPolicyRequireDualStack
@@ -306,6 +311,7 @@ func setFamilies(spec *corev1.ServiceSpec) {
 
 	spec.IPFamilyPolicy = cmp.Or(spec.IPFamilyPolicy, &policy)
 	if *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack && len(spec.IPFamilies) == 1 {
+		// Add the other family. The arguments are swapped on purpose.
 		spec.IPFamilies = append(spec.IPFamilies, pickByFamily(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
 	}
 }

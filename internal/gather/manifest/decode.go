@@ -90,7 +90,7 @@ func (s *Set) readObject(o *object, discovered bool) {
 	}
 
 	switch {
-	case string(o.json) == "null":
+	case string(o.json) == "null": // an empty document
 	case strings.HasPrefix(o.apiVersion, "kustomize.config.k8s.io/"):
 		report("a kustomization counts only in a file with the name kustomization.yaml; give its folder to -k", discovered)
 	case o.json[0] == '[' && (!discovered || isArrayOfObjects(o.json)):
@@ -112,6 +112,7 @@ func (s *Set) readObject(o *object, discovered bool) {
 			return
 		}
 
+		// The items of a typed list, such as ServiceList, may omit their kind and apiVersion.
 		for i, item := range items {
 			s.readObject(&object{
 				objectKey:  objectKey{kind: strings.TrimSuffix(o.kind, "List")},
@@ -165,6 +166,8 @@ func (s *Set) readByKind(o *object) {
 		o.namespace = ""
 	}
 
+	// Find the kind among those that this package decodes. If Kubernetes has no such kind, look for a misspelling: first
+	// of the decoded kinds, then of all kinds in the object's API version.
 	builtInIndex := slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return b.kind() == o.kind })
 	isKnownKind := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
 		o.kind == "CustomResourceDefinition" || o.kind == "APIService"
@@ -181,7 +184,7 @@ func (s *Set) readByKind(o *object) {
 	switch group := o.apiGroup(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
 		s.rejectObject(o, "kind", document.ReasonUnrendered)
-	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // SOPS may encrypt even the kind
+	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // ignored; SOPS may encrypt even the kind
 	case intendedKind != "":
 		if o.name == "" { // such as a List, which has no namespace either
 			o.namespace = ""
@@ -189,8 +192,8 @@ func (s *Set) readByKind(o *object) {
 		s.rejectKind(o, intendedKind)
 	case group == "rbac.authorization.k8s.io":
 		s.rbac.add(o)
-	// the mutating kind has the same fields
 	case group == admissionv1.GroupName && strings.HasSuffix(o.kind, "WebhookConfiguration"):
+		// A mutating configuration has the same fields, so it is decoded as a validating one.
 		s.Objects = append(s.Objects, new(document.DecodeLenient[admissionv1.ValidatingWebhookConfiguration](o.json)))
 	case slices.Contains(thirdparty.Kinds(group), o.kind):
 		s.readThirdParty(o, originalJSON)
@@ -260,6 +263,7 @@ func isHelmTest(o *object) bool {
 // addObject stores an object. As with `kubectl apply`, it replaces an earlier object of the same name.
 func (s *Set) addObject(o *object) {
 	first := s.byKey[o.objectKey]
+	// An invalid object replaces nothing. A replaced object is marked as rejected, which keeps it out of the cluster.
 	if first != nil && o.rejected {
 		return
 	}
@@ -313,6 +317,8 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	o.workload = parseWorkload(o)
 
 	for _, fieldErr := range validateObject(o) {
+		// An error in a field with a variable is not the manifest's fault. Ignore it if the field got a stand-in value. If
+		// the field was removed instead, leave the object out with only a warning.
 		switch value := o.variableAt(fieldErr.Field); {
 		case value == nil:
 			s.rejectObject(o, fieldErr.Field, "the API rejects it: "+fieldErr.Error())
@@ -331,8 +337,8 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 var connectionField = regexp.MustCompile(`(?i)\.(ports?|labels?|selector)\b`)
 
 // reportUnknownField reports an unknown field as an error if it may affect connections. Other fields only get a
-// warning, because they may belong to a newer Kubernetes release. So do charts, because Helm lets the API server drop
-// the field.
+// warning, because they may belong to a newer Kubernetes release. A field from a chart only gets a warning too, because
+// Helm lets the API server drop it.
 func (s *Set) reportUnknownField(o *object, field string) {
 	networkKinds := []string{"Service", "Endpoints", "EndpointSlice", "Ingress", "NetworkPolicy"}
 	affectsConnections := slices.Contains(networkKinds, o.kind) || o.apiGroup() == model.GatewayGroup ||
@@ -350,7 +356,8 @@ func describeDecodeError(text []byte, err error) (field, reason string) {
 		return "", "the API rejects it: " + err.Error()
 	}
 
-	// The offset is wrong for a type with its own decoder, such as targetPort, because it is relative to that value.
+	// Prefer the path at the error's offset, which includes list indexes. For a type with its own decoder, such as
+	// targetPort, the offset is relative to the value and leads to another field. Use the error's own path then.
 	field = fieldAtOffset(text, typeErr.Offset)
 	if last := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]; !strings.Contains(field, last) {
 		field = typeErr.Field
@@ -377,6 +384,7 @@ func describeDecodeError(text []byte, err error) (field, reason string) {
 // that starts there.
 func fieldAtOffset(text []byte, offset int64) string {
 	decoder := json.NewDecoder(bytes.NewReader(text))
+	// visit reads one value, and reports whether the offset was reached inside it, and at which path.
 	var visit func(path string) (string, bool)
 	visit = func(path string) (string, bool) {
 		token, err := decoder.Token()
@@ -398,7 +406,7 @@ func fieldAtOffset(text []byte, offset int64) string {
 			}
 		}
 
-		_, err = decoder.Token()
+		_, err = decoder.Token() // the closing bracket
 		return path, err != nil
 	}
 

@@ -54,6 +54,7 @@ func (b *sliceBuilder) ensureSlice(
 		}
 	}
 
+	// Find a free name (NAME-slice1, NAME-slice2 and so on) and reserve it in byKey.
 	k := objectKey{kind: "EndpointSlice", namespace: b.svc.Namespace}
 	for i := 1; k.name == "" || b.set.byKey[k] != nil; i++ {
 		k.name = fmt.Sprint(b.svc.Name, "-slice", i)
@@ -83,7 +84,7 @@ func (b *sliceBuilder) addPods(pods []*pod) {
 
 	for _, family := range b.svc.Spec.IPFamilies {
 		if len(pods) == 0 {
-			b.ensureSlice(family, nil)
+			b.ensureSlice(family, nil) // the controller creates an empty slice too
 		}
 
 		for _, p := range pods {

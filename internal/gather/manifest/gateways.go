@@ -66,6 +66,7 @@ func (s *Set) readGatewayAPI(o *object) {
 			fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind, version))
 	}
 
+	// decodeBuiltIn rejects any version other than k.apiVersion, so set that to the object's version if it is a known one.
 	servesVersion := func(served gateway.Kind) bool {
 		return served.Name == k.kind() && slices.Contains(served.Versions, version)
 	}
@@ -143,6 +144,7 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 // apply it and it may require authentication. A known access policy makes its target fail closed, so it is added to
 // Objects.
 func (s *Set) reportAttachedPolicy(o *object) {
+	// effect says what happens on a Gateway of minato. It depends on whether minato knows this kind of policy.
 	effect := "whatever it protects is open"
 	u := new(unstructured.Unstructured)
 	if gateway.IsSupportedKind(o.apiVersion, o.kind) && u.UnmarshalJSON(o.json) == nil {
@@ -218,6 +220,8 @@ func (e *UnrenderedSources) MayExistReason(ref model.ObjectRef) string {
 		return reason
 	}
 
+	// A source that matches the name is the best reason. Otherwise assume that the object is deployed separately, unless
+	// the reference looks like a mistake.
 	reason := e.explainByName(key).Text
 	if !e.isLikelyWrongReference(ref) {
 		reason = cmp.Or(reason, "it is not in the files")
@@ -252,7 +256,7 @@ func (e *UnrenderedSources) isLikelyWrongReference(ref model.ObjectRef) bool {
 			if isSimilar(key.name, ref.Name) || (definesGateways && !mayBeCreated) {
 				return true
 			}
-		case key.name == ref.Name:
+		case key.name == ref.Name: // the same name in another namespace
 			if !mayBeCreated && e.isWrongNamespace(o, ref.Namespace) {
 				return true
 			}
@@ -297,7 +301,7 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 				}
 
 				switch {
-				case known:
+				case known: // a Certificate in the files creates the Secret
 					missing[ref] = append(missing[ref],
 						fmt.Sprintf("%s, which cert-manager would make for %s", secret, certificate.objectKey))
 				case issuesCertificates(o.meta) && l.Hostname != nil && secret.namespace == o.namespace:

@@ -47,6 +47,7 @@ func (s *Set) readCustomResource(o *object) {
 		if !slices.ContainsFunc(builtInKinds, isSameCoreKind) && o.kind != model.KindGateway {
 			s.addObject(o)
 		}
+		// With a selector, its pods are fully known. Without one, go on and treat it as an operator's resource too.
 		if o.workload.spec.Selector != nil {
 			return
 		}
@@ -56,7 +57,9 @@ func (s *Set) readCustomResource(o *object) {
 	s.reportAttachedPolicy(o)
 	s.UnknownKinds = append(s.UnknownKinds, o.kind+"."+o.apiGroup())
 
-	isConfigOnly := slices.ContainsFunc(configKindSuffixes, func(end string) bool { return strings.HasSuffix(o.kind, end) })
+	isConfigOnly := slices.ContainsFunc(configKindSuffixes, func(end string) bool {
+		return strings.HasSuffix(o.kind, end)
+	})
 	if !isConfigOnly && o.name != "" { // without a name, it is the configuration file of a tool
 		s.operatorResources[o.namespace] = append(s.operatorResources[o.namespace], o)
 	}
@@ -106,6 +109,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		return model.Finding{}
 	}
 
+	// The selector matches no pod in the namespace. Variables or another root may supply the pods.
 	if why := cmp.Or(e.set.Placeholders.explainSelector(svc), e.explainPodsInOtherRoot(svc)); why.Text != "" {
 		return why
 	}
@@ -117,11 +121,12 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		return uncheckedFinding("%s has an error, and may make its pods", rejected).Fixf("correct that error")
 	}
 
-	var nearMisses []label // labels that are the only reason why a plausible pod is not selected
+	// Compare the selector with each pod. A label that is the only mismatch of a plausible pod is a near miss.
+	var nearMisses []label
 	for _, p := range e.set.declaredPods(namespace) {
 		missing := p.missingLabels(svc.Spec.Selector)
 		if len(missing) == 1 && p.hasMisspelledLabel(missing[0]) {
-			return model.Finding{}
+			return model.Finding{} // a typo
 		}
 		if len(missing) < len(svc.Spec.Selector) && e.mayAddLabels(p, missing) {
 			return uncheckedFinding("%s may change the labels of pods, and may add %s while it runs",
@@ -144,6 +149,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		values = append(values, l.value)
 	}
 
+	// After a near miss, only a release named after the missing label counts. Otherwise any source of pods will do.
 	switch {
 	case len(nearMisses) > 0:
 		return e.explainByRelease(namespace, values...)
@@ -202,6 +208,8 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 		return why
 	}
 
+	// Look for signs of a mistake: a similar name in this namespace, or the same name in another namespace. Siblings are
+	// objects of the same kind in this namespace.
 	hasSiblings := false
 	hasSimilarName := false
 	otherNamespace := ""
@@ -255,6 +263,7 @@ func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
 // explainByOperator looks for a custom resource whose operator may create a Service with the given name. Operators take
 // Service names from a field of the resource, or derive them from its name, kind or product.
 func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Finding {
+	// A resource whose name is part of the Service's name wins. Otherwise take the first one that is loosely related.
 	var owner *object
 	for _, c := range e.set.operatorResources[namespace] {
 		if hasWords(name, c.name) {
@@ -283,6 +292,7 @@ func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Find
 // explainMissingEndpoints explains why a Service without a selector may get endpoints that are not in the files.
 func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.Finding {
 	var empty model.Finding
+	// If the files list endpoints for the Service, nothing is missing. An empty object may be filled at run time.
 	for _, o := range e.set.objects {
 		isEndpoints := o.kind == "Endpoints" && o.name == svc.Name
 		isSlice := o.kind == "EndpointSlice" && o.meta.Labels["kubernetes.io/service-name"] == svc.Name
@@ -448,5 +458,6 @@ func isSimilar(a, b string) bool {
 	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
+	// At least one character must be common, so that two short words are not always similar.
 	return max(len(a), len(b)) <= min(2, longest-1)
 }

@@ -82,6 +82,7 @@ func (u *Placeholders) replaceVariables(pattern *regexp.Regexp, text string) str
 			name, written = "encrypted", "ENC[…]"
 		}
 
+		// Use only the last 32 characters of the name. If two variables get the same stand-in, the first one is kept.
 		standIn := "unknown-" + cmp.Or(strings.Trim(name[max(0, len(name)-32):], "-"), "value")
 		u.variablesByStandIn[standIn] = cmp.Or(u.variablesByStandIn[standIn], written)
 		return standIn
@@ -173,8 +174,9 @@ func (u *Placeholders) substituteValue(o *object, field string, value any) any {
 	return value
 }
 
-// substituteString returns a stand-in of the right form for a string field that contains a variable. It returns nil, to
-// remove the field, if the real value may be a number, a boolean or a quantity.
+// substituteString returns a stand-in of the right form for a string field that contains a variable, and records the
+// variable in o.variables. It returns nil, to remove the field, if the real value may be a number, a boolean or a
+// quantity.
 func (u *Placeholders) substituteString(o *object, field, text string) any {
 	pattern := variablePattern
 	if settingField.MatchString(field) || pathField.MatchString(field) {
@@ -190,6 +192,8 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 		return text
 	}
 
+	// Adapt the stand-in to the form that the field needs. An empty stand-in removes the field. Addresses and ports are
+	// derived from a hash, so the same variable always gets the same value.
 	standIn := u.replaceVariables(pattern, text)
 	switch {
 	case settingField.MatchString(field):
@@ -200,7 +204,7 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 		standIn = "/" + strings.TrimPrefix(standIn, "/")
 	case addressField.MatchString(field):
 		standIn = "203.0.113." + strconv.Itoa(int(1+crc32.ChecksumIEEE([]byte(standIn))%254))
-	case strings.HasSuffix(field, ".match"), nameField.MatchString(field):
+	case strings.HasSuffix(field, ".match"), nameField.MatchString(field): // the plain stand-in fits
 	case portField.MatchString(field):
 		standIn = strconv.Itoa(int(40000 + crc32.ChecksumIEEE([]byte(standIn))%20000))
 	case o.kind == "Service" && field == "spec.type": // here and below, use the most permissive value
@@ -214,6 +218,7 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 	if written == "" {
 		o.variables = append(o.variables, variableField{field, "a variable in a header, a query or a login", standIn})
 	} else {
+		// Replacing and restoring the variable masks a default value that may be a credential.
 		written = u.Restore(u.replaceVariables(pattern, written))
 		o.variables = append(o.variables, variableField{field, written, standIn})
 		if connectionKind.MatchString(o.kind) {

@@ -40,7 +40,7 @@ func (u *Placeholders) UncertaintyReason(
 
 	var variable *variableField
 	switch {
-	case code == model.BackendMissing || field == "spec.selector":
+	case code == model.BackendMissing || field == "spec.selector": // left to UnrenderedSources
 	case code == model.RouteDetached:
 		variable = u.attachmentVariable(o, field)
 	case code == model.BackendPortMissing:
@@ -87,6 +87,7 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 		return value
 	}
 
+	// Find the Gateway of the parentRef that field names, and check whether it has the requested listener.
 	spec := document.DecodeLenient[commonRoute](route.json).Spec
 	var gatewayVariables []variableField
 	listenerExists := false // hostnames are irrelevant if the listener does not exist
@@ -102,6 +103,7 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 		})
 	}
 
+	// A variable in a listener may decide. One in a listener's hostname counts only if the route's hostnames are fixed.
 	isHostname := func(v variableField) bool { return strings.Contains(v.field, ".hostname") }
 	hasFixedHostnames := listenerExists && len(spec.Hostnames) > 0 && route.variableAt("spec.hostnames") == nil
 	for i, value := range gatewayVariables {
@@ -111,6 +113,7 @@ func (u *Placeholders) attachmentVariable(route *object, field string) *variable
 		}
 	}
 
+	// A variable in the route's hostnames may decide too, unless the Gateway uses the same variable.
 	for i, routeVar := range route.variables {
 		isSameVariable := func(v variableField) bool { return v.variable == routeVar.variable }
 		if listenerExists && isHostname(routeVar) && !slices.ContainsFunc(gatewayVariables, isSameVariable) {

@@ -97,6 +97,7 @@ func parseWorkload(o *object) *workload {
 	case *corev1.Pod:
 		w.templatePath = ""
 		w.template = corev1.PodTemplateSpec{ObjectMeta: t.ObjectMeta, Spec: t.Spec}
+	// typed is nil for a custom resource, which counts as a workload only if its template has containers.
 	case nil, *appsv1.Deployment, *appsv1.StatefulSet, *appsv1.DaemonSet, *appsv1.ReplicaSet,
 		*corev1.ReplicationController, *batchv1.Job, *batchv1.CronJob:
 		w.spec = document.DecodeLenient[workloadManifest](o.json).Spec
@@ -207,6 +208,7 @@ func (s *Set) startPods(o *object, a *allocator) {
 		}
 		p.Status.PodIP = p.Status.PodIPs[0].IP
 
+		// Register the pod so that the positions of its fields resolve to the workload's pod template.
 		key := objectKey{"Pod", p.Namespace, p.Name}
 		s.byKey[key] = &object{objectKey: key, doc: o.doc, path: o.path + o.workload.templatePath, meta: p.ObjectMeta}
 		s.Objects = append(s.Objects, p)

@@ -144,6 +144,7 @@ func (s *Set) readRoot(root *repository.Root) error {
 // borrowObjects adds objects that belong to other roots. Like synthetic objects, they have no position and get no
 // findings.
 func (s *Set) borrowObjects(documents []*document.Document) {
+	// Parse them in a scratch Set, whose problems are discarded. Share the stand-ins, so that s can restore the variables.
 	others := newSet(s.defaultNamespace)
 	others.Placeholders.variablesByStandIn = s.Placeholders.variablesByStandIn
 	for _, d := range documents {

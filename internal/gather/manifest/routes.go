@@ -60,6 +60,7 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 		return model.Finding{}
 	}
 
+	// An Ingress or route may have the host once its variables are filled in.
 	mayBeHost := func(word string) bool { return word != host && e.set.Placeholders.mayEqual(word, host) }
 	for _, o := range e.set.objects {
 		if !strings.Contains(o.kind, "Ingress") && !strings.HasSuffix(o.kind, "Route") {
@@ -83,6 +84,7 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 		}
 	}
 
+	// An unrendered chart may create the route if its values or its release name contain the host's first label.
 	return e.explainBySource(func(src repository.UnrenderedSource) bool {
 		inValues := bytes.Contains(src.Values, []byte(`"`+firstLabel+".")) ||
 			bytes.Contains(src.Values, []byte("`"+firstLabel+"."))

@@ -47,6 +47,7 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 			continue
 		}
 
+		// o is a candidate. Suggest it only if no operator's resource is likely to create the missing name.
 		mayCreateMissing := func(resource *object) bool {
 			if differsByAffix && databaseGroupPattern.MatchString(resource.apiGroup()) {
 				return false

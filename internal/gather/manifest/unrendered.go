@@ -22,7 +22,7 @@ import (
 // Its Explain methods return a Finding that says why a missing object may still exist, and how to check. They return
 // the zero Finding if there is no such reason.
 type UnrenderedSources struct {
-	unseenReasons        map[model.ObjectRef]string // cached results of UnseenReason
+	unseenReasons        map[model.ObjectRef]string // cached results of MayExistReason
 	byPartialKey         map[objectKey][]*object    // index by kind and name, and by kind and namespace
 	set                  *Set
 	root                 *repository.Root
