@@ -62,7 +62,7 @@ type argoSource struct {
 func applicationDeployers(value []byte, origin *location) (deployers []deployer) {
 	a := document.DecodeLenient[argoApplication](value)
 	destination := a.Spec.Destination
-	// an unresolved ApplicationSet parameter
+	// An unresolved ApplicationSet parameter becomes a variable, which is later treated as an unknown value.
 	destination.Namespace = placeholderPattern.ReplaceAllLiteralString(destination.Namespace, "${namespace}")
 	cluster := cmp.Or(destination.Name, strings.TrimSuffix(destination.Server, "/"))
 	if cluster == inClusterName || strings.HasPrefix(cluster, inClusterServer) {
@@ -105,8 +105,9 @@ func applicationDeployers(value []byte, origin *location) (deployers []deployer)
 			d.chart = s.newRelease(value, field, "", origin)
 			d.sourceField = field
 		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(dir) && !hasHelmOptions)):
+			// Plain manifests or a kustomization. A kustomization wins over a chart unless the source has Helm options.
 			d.dir = dir
-		case dir != "" && s.Plugin == nil:
+		case dir != "" && s.Plugin == nil: // a local chart
 			d.chart = s.newRelease(value, field, dir, origin)
 			d.sourceField = field
 		}
@@ -191,6 +192,7 @@ func (s *scanner) argoExcludes(d *document.Document) bool {
 // readArgoExclusions returns every value of Argo CD's resource.exclusions setting in the files, including patches and
 // chart values.
 func (s *scanner) readArgoExclusions() (exclusions []string) {
+	// Load the default values of the local charts into documentsByFile, so that the search below covers them.
 	for _, chart := range s.charts {
 		if file := filepath.Join(filepath.Dir(chart.files[0]), "values.yaml"); document.IsFile(file) {
 			s.loadDocuments(file)

@@ -31,6 +31,7 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 		configure: func(rel *helm.Release, d *deployment) {
 			h := s.Helm
 			rel.Chart = helm.Chart{Dir: chartDir, Repository: s.RepoURL, Name: s.Chart, Version: s.TargetRevision}
+			// Argo CD writes an OCI registry without a scheme. An oci:// URL may already end with the chart's name.
 			if !strings.Contains(s.RepoURL, "://") {
 				rel.Chart.Repository = "oci://" + s.RepoURL
 			} else if strings.HasPrefix(s.RepoURL, "oci://") && path.Base(s.RepoURL) == s.Chart {
@@ -47,6 +48,7 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 					continue
 				}
 
+				// The file was not read. If it may exist, its values are just unknown. If it cannot exist, the release fails.
 				switch {
 				case entry == "values.yaml": // Helm reads the chart's default values itself
 				case file == "" || document.IsFile(file) || (entry[0] == '$' && !isLocalValuesSource(application, entry, origin)):
@@ -60,6 +62,7 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 				rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
 			}
 
+			// application is the JSON with its parameters filled in. Wrap it in a document whose positions point to the source.
 			// In an ApplicationSet, the Application's fields are under spec.template.
 			source := rel.Source
 			prefix := ""
@@ -70,6 +73,7 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 				return source.Locate(prefix + f)
 			})
 
+			// valuesObject takes precedence over values.
 			valuesField := field + ".helm.values"
 			if expanded.Field(valuesField+"Object") != nil {
 				valuesField += "Object"

@@ -67,6 +67,7 @@ func applicationSetDeployers(value []byte, origin *location) (deployers []deploy
 	s := document.DecodeLenient[withSpec[argoSet]](value).Spec
 	for _, generator := range s.Generators {
 		generated := s.runGenerator(generator, origin)
+		// minato does not apply template overrides. If one changes the source or destination, the result is unknown.
 		overridesTemplate := bytes.Contains(generator, []byte(`"template":`)) && sourceOrDestinationPattern.Match(generator)
 		if overridesTemplate || sourceOrDestinationPattern.MatchString(s.TemplatePatch) {
 			generated = nil
@@ -104,6 +105,7 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 			"metadata":       parameters{"labels": labels},
 		}}
 	case g.Matrix != nil:
+		// Combine each result of the first generator with each result of the second, which may use the first's parameters.
 		outer := g.Matrix.Generators[0]
 		for _, first := range filterBySelector(s.runGenerator(outer, origin), outer) {
 			inner := s.substituteParameters(g.Matrix.Generators[1], first)
@@ -114,6 +116,7 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 			}
 		}
 	case g.Git != nil && origin != nil:
+		// Use the first candidate for the repository root in which the patterns match anything.
 		for _, top := range origin.candidateRoots() {
 			generated = append(s.generateFromDirs(top, g.Git.Directories), s.generateFromFiles(top, g.Git.Files, origin)...)
 			if len(generated) > 0 {
@@ -206,12 +209,14 @@ func globDirs(top string, pattern []string) (dirs []string) {
 // top.
 func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *location) (generated []parameters) {
 	for _, include := range patterns {
+		// Walk only the directory before the first wildcard. The "x" stands for the rest of the name that path.Dir removes.
 		fixed, _, _ := strings.Cut(include.Path, "*")
 		start := filepath.Join(top, path.Dir(fixed+"x"))
 		pattern := compileGlob(path.Clean(include.Path))
 		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) {
 			continue
 		}
+		// Walk a whole candidate root only if it is the git root.
 		if start == top && top != document.GitRoot(origin.file) {
 			continue
 		}
@@ -225,6 +230,7 @@ func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *l
 
 			for _, d := range origin.loadDocuments(file) {
 				value, _ := d.JSON()
+				// A document holds either a list of parameter sets or a single one.
 				elements := document.DecodeLenient[[]parameters](value)
 				if element := document.DecodeLenient[parameters](value); element != nil {
 					elements = []parameters{element}

@@ -22,8 +22,8 @@ type chartRelease struct {
 	patches [][]kustomize.Patch
 }
 
-// renderCharts renders the pending releases concurrently. depth is the nesting level: 1 for releases that do not come
-// from another chart.
+// renderCharts renders the pending releases concurrently, and adds their objects to the roots. depth is the nesting
+// level: 1 for releases that do not come from another chart.
 func (d *deployment) renderCharts(depth int) {
 	const maxDepth = 5
 	waiting := d.pendingReleases
@@ -41,6 +41,7 @@ func (d *deployment) renderCharts(depth int) {
 		dep.chart.configure(&rel, d)
 		if rel.Chart.Dir != "" {
 			rel.SetChartDir(dep.chart.origin.boundaryDir(), rel.Chart.Dir, d.displayName)
+			// Mark a local chart as deployed, so that it does not also become a root of its own.
 			if file := filepath.Join(rel.Chart.Dir, helm.ChartFile); file != d.entry.files[0] {
 				d.markDeployed(file, dep)
 			}
@@ -168,6 +169,7 @@ func (r *Root) renderCharts(s *scanner) []*Root {
 		return nil
 	}
 
+	// Render through a deployment whose local cluster is r itself, so that the objects are added to r.
 	d := newDeployment(s, entry{files: []string{r.pendingReleases[0].chart.origin.file}, pathIndex: r.pathIndex})
 	d.clusters[""] = r
 	d.pendingReleases = r.pendingReleases

@@ -220,12 +220,15 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 	}
 
 	for _, doc := range documents {
+		// Follow Kustomizations and Applications at once: they may bring the ConfigMaps that other objects take variables
+		// from.
 		if _, isDeployer := parseDeployers(doc, nil); isDeployer && !strings.HasPrefix(doc.Header().Kind, "Helm") {
 			doc, _ = parent.postBuild.substituteVariables(doc, d.rawObjects)
 			follow(doc)
 			continue
 		}
 
+		// All other objects wait until those ConfigMaps are known.
 		d.deferred = append(d.deferred, func() {
 			// Skip the entry's own documents if one of its deployers has already deployed them.
 			if parent.doc == nil && d.deployedBy[file] == d.entry.files[0] {
@@ -235,8 +238,8 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 			doc, problems := parent.postBuild.substituteVariables(doc, d.rawObjects)
 			root.Problems = append(root.Problems, problems...)
 			switch {
-			case follow(doc):
-			case parent.fileFilter != nil && d.argoExcludes(doc):
+			case follow(doc): // a Helm release, which follow has queued or recorded
+			case parent.fileFilter != nil && d.argoExcludes(doc): // only Argo CD deployers have a fileFilter
 				root.recordExcluded(doc)
 			default:
 				d.deployedObjects.add(doc)
@@ -257,7 +260,7 @@ func (d *deployment) followDeployer(next deployer) {
 
 	d.visited[key] = true
 	switch {
-	case len(d.visited) > maxDeployers:
+	case len(d.visited) > maxDeployers: // reported once; later calls return above
 		root := d.ensureRoot("")
 		root.Problems = append(root.Problems, document.Diagnostic{
 			Position: next.doc.Locate(""),
@@ -265,9 +268,10 @@ func (d *deployment) followDeployer(next deployer) {
 		})
 	case next.chart != nil && d.helm != nil:
 		d.pendingReleases = append(d.pendingReleases, next)
-	case next.dir == "":
+	case next.dir == "": // a remote source, or a chart without --helm
 		d.ensureRoot(next.cluster).recordUnrendered(next)
 	default:
+		// Argo CD (the only deployer with a fileFilter) also deploys Jsonnet files, which minato cannot render.
 		if next.fileFilter != nil && hasJsonnet(next.dir) {
 			d.ensureRoot(next.cluster).recordUnrendered(next)
 		}
@@ -285,6 +289,7 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 		target.RootDir = origin.boundaryDir()
 	}
 
+	// Without a kustomization, Flux generates one from the manifests, and Argo CD applies them directly.
 	if !hasKustomization(dep.dir) {
 		target.Resources = d.listManifests(dep)
 		if dep.fileFilter != nil {
@@ -297,6 +302,7 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 		d.markDeployed(file, dep)
 	}
 
+	// After a failure, treat the whole kustomization as one unrendered source.
 	if result.Failed {
 		d.markTreeDeployed(dep.dir, dep)
 		result.Unrendered = []kustomize.UnrenderedSource{{
@@ -396,6 +402,7 @@ func (d *deployment) listManifests(dep deployer) []string {
 	manifests := []string{}
 	_ = filepath.WalkDir(dep.dir, func(file string, entry fs.DirEntry, err error) error { // the callback never fails
 		relPath := filepath.ToSlash(strings.TrimPrefix(file, dep.dir+string(filepath.Separator)))
+		// An empty case skips the entry.
 		switch {
 		case err != nil || file == dep.dir:
 		case entry.IsDir() && skipsDir(file, relPath):

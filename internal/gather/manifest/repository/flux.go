@@ -69,6 +69,7 @@ func fluxKustomizationDeployer(d *document.Document, origin *location) deployer 
 		spec.Path = origin.resolveArtifactPath(spec.SourceRef.Name, spec.Path)
 	}
 
+	// "flux-system" is the source that `flux bootstrap` creates for the repository itself.
 	dir := origin.resolveDir(spec.Path, func(string) bool { return spec.SourceRef.Name == "flux-system" })
 	if spec.PostBuild != nil {
 		spec.PostBuild.namespace = d.Namespace()
@@ -124,6 +125,7 @@ func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
 		for _, d := range p.loadDocuments(file) {
 			value, _ := d.JSON()
 			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
+				// A rule copies "@alias/dir/**" to "@artifact/dir". Find the rule whose target contains artifactPath.
 				for _, c := range a.Copy {
 					_, from, _ := strings.Cut(c.From, "/") // strip the source alias
 					from, copiesTree := strings.CutSuffix(from, "/**")

@@ -97,6 +97,7 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 	chart := s.Chart.Spec
 	ref := cmp.Or(s.ChartRef, chart.SourceRef)
 	source := d.findFluxSource(ref, rel.Source.Namespace())
+	// A chartRef may point to a HelmChart, which in turn names the chart and its source.
 	if source != nil && ref.Kind == "HelmChart" {
 		chart = decodeSpec[fluxChart](source)
 		ref = chart.SourceRef
@@ -105,6 +106,7 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 
 	switch {
 	case ref.Kind == "GitRepository":
+		// The chart is a directory in a git repository. `flux bootstrap` names its own repository "flux-system".
 		isThisRepository := ref.Name == "flux-system"
 		dir := origin.resolveDir(chart.Chart, func(string) bool { return isThisRepository })
 		if dir == "" || !helm.IsChart(dir) {
@@ -131,6 +133,7 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 			rel.Chart.Version = cmp.Or(spec.Ref["digest"], spec.Ref["semver"], spec.Ref["tag"], "latest")
 			rel.Chart.Version = rel.Chart.Version[strings.Index(rel.Chart.Version, "@")+1:] // a tag may pin a digest
 		}
+		// The values files of a remote chart are not read, except values.yaml, which Helm reads itself.
 		rel.UnreadValues = slices.DeleteFunc(chart.ValuesFiles, func(file string) bool { return file == "values.yaml" })
 	}
 	return nil
@@ -167,6 +170,7 @@ func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 		case isConfigMap && source.Field("data") != nil && source.Field(field) == nil:
 			rel.Failf("ConfigMap %s has no %s", from.Name, field)
 		case from.TargetPath != "" && isReadable:
+			// targetPath sets a single value. Quotes around that value force it to be a string.
 			value := document.DecodeLenient[string](source.Field(field))
 			bare := strings.Trim(value, `"'`)
 			rel.Settings = append(rel.Settings, helm.Setting{Name: from.TargetPath, Value: bare, ForceString: bare != value})

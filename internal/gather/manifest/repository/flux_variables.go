@@ -104,6 +104,7 @@ func (v *postBuild) substituteVariables(
 
 	undefined := map[string]string{} // maps each undefined variable to its warning
 	text = variableReference.ReplaceAllFunc(text, func(written []byte) []byte {
+		// parts[1] is the name (nil for $$), parts[2] the whole default clause such as ":=abc", and parts[3] its value.
 		parts := variableReference.FindSubmatch(written)
 		value, defined := values[string(parts[1])]
 		if intended := findTransposed(string(parts[1]), values); !defined && intended != "" {
@@ -111,10 +112,11 @@ func (v *postBuild) substituteVariables(
 		}
 
 		switch {
-		case value != nil && (*value != "" || parts[2] == nil):
+		case value != nil && (*value != "" || parts[2] == nil): // a known value; an empty one yields to a default
 			return []byte(*value)
 		case (defined && value == nil) || !complete || parts[1] == nil:
-		case parts[2] != nil:
+			// Keep the text: the value is secret, a missing source may define it, or this is an escaped dollar sign.
+		case parts[2] != nil: // use the default
 			return parts[3]
 		case len(values) > 0 && undefined[string(written)] == "": // without any variable, Flux replaces nothing
 			undefined[string(written)] = fmt.Sprintf("no source of postBuild defines %s, so Flux leaves it empty or refuses "+
@@ -143,6 +145,7 @@ func (v *postBuild) substituteVariables(
 func findTransposed(name string, values map[string]*string) string {
 	for i := 1; i < len(name); i++ {
 		swapped := name[:i-1] + name[i:i+1] + name[i-1:i] + name[i+1:]
+		// The comparison with '9' rules out digits, which sort before letters.
 		if _, defined := values[swapped]; defined && name[i] > '9' {
 			return swapped
 		}

@@ -42,10 +42,12 @@ func (r *Repository) addPlainManifests(s *scanner, index int) {
 		}
 	}
 
+	// A chart may deploy to another cluster, which adds a root.
 	for _, g := range groups {
 		groups = append(groups, g.renderCharts(s)...)
 	}
 
+	// If the input path has just one group and no other root, its manifests are added to every cluster.
 	if len(groups) == 1 && !slices.ContainsFunc(r.roots, func(root *Root) bool { return root.pathIndex == index }) {
 		r.plain.merge(groups[0])
 	} else {

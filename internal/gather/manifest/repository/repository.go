@@ -62,12 +62,14 @@ func Read(in Input) (*Repository, error) {
 
 	r := &Repository{plain: &Root{}}
 	for _, e := range s.findEntries() {
+		// Skip an entry that an earlier one has deployed, unless the user named that kustomization explicitly.
 		if !s.deployed[e.files[0]] || (e.isKustomization && s.paths[e.pathIndex].isKustomization) {
 			r.roots = append(r.roots, deployEntry(s, e)...)
 		}
 	}
 
-	// The entries are only heuristically ordered, so a root may turn out to be deployed by a later one.
+	// The entries are only heuristically ordered, so a root may turn out to be deployed by a later one. Drop such a root,
+	// unless the two deploy each other.
 	dropDeployed := func() {
 		r.roots = slices.DeleteFunc(r.roots, func(root *Root) bool {
 			parent := s.deployedBy[root.entryFile]
@@ -127,6 +129,8 @@ func (r *Repository) hasSeparateRoots() bool {
 // at least one cluster.
 func (r *Repository) MergedClusters() (clusters []*Root) {
 	var placed []*Root
+	// Each round builds one cluster, and there is always at least one. Roots without a cluster get the first pick; roots
+	// that were placed earlier fill it up.
 	for remaining := r.roots; len(remaining) > 0 || clusters == nil; {
 		var members, conflicting []*Root
 		combined := &Root{}
@@ -139,6 +143,7 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 			}
 		}
 
+		// members starts with the roots that were placed for the first time.
 		placed = append(placed, members[:len(remaining)-len(conflicting)]...)
 		remaining = conflicting
 		clusters = append(clusters, r.newCluster(members...))

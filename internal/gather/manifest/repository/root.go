@@ -133,7 +133,9 @@ func (r *Root) updateClaims() map[string][]byte {
 		if strings.HasSuffix(h.Kind, "Route") || slices.Contains(claimedKinds, h.Kind) {
 			value, _ := d.JSON()
 			r.claims[objectID(d)] = value
-			if file, run := d.Origin(); run != "" { // two overlays may put one base into different namespaces
+			// Also claim the source file for the run that rendered it. Two overlays of one base then conflict, even if they
+			// put it into different namespaces.
+			if file, run := d.Origin(); run != "" {
 				r.claims[h.Kind+" in "+file] = []byte(run)
 			}
 		}

@@ -116,6 +116,7 @@ func (s *scanner) addPath(typed string, in Input) error {
 		return s.addStream(typed, f)
 	}
 
+	// What remains is a regular file. It is stored as a directory with just that file.
 	p := inputPath{typed: filepath.Dir(typed), real: realPath(filepath.Dir(typed))}
 	file := filepath.Join(p.real, filepath.Base(typed))
 	p.dirs = []directory{{path: p.real, files: []string{file}}}
@@ -185,7 +186,9 @@ func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 		case name == helm.ChartFile:
 			s.charts = append(s.charts, entry{files: []string{file}, isChart: true, pathIndex: len(s.paths) - 1})
 		case e.IsDir() || name[0] == '.' || (!HasManifestName(name) && !kustomize.IsKustomizationFile(name)):
+			// Not a manifest.
 		case (strings.HasPrefix(name, "values") && helm.IsChart(parent)) || !document.IsFile(file):
+			// The values of a chart, or not a regular file.
 		default:
 			if _, known := indexByDir[parent]; !known {
 				indexByDir[parent] = len(p.dirs)
@@ -237,6 +240,7 @@ func (s *scanner) displayName(file string) string {
 		if p.real == "" || err != nil {
 			continue
 		}
+		// The closest input path needs the fewest ".." steps. Distances start at 1, so that 0 means "none found yet".
 		distance := 1 + strings.Count(relative, "..")
 		if minDistance == 0 || distance < minDistance {
 			nearest = filepath.Join(p.typed, relative)
@@ -302,6 +306,8 @@ func (s *scanner) findEntries() (entries []entry) {
 	var targets []deployTarget
 	for i, p := range s.paths {
 		for _, dir := range p.dirs {
+			// Each kustomization is an entry. The files with deployers that no kustomization includes form one more per
+			// directory.
 			deployerFiles := entry{pathIndex: i}
 			for _, file := range dir.files {
 				outline, hasOutline := s.outlines[file]
@@ -346,6 +352,8 @@ func sortEntries(entries []entry, targets []deployTarget) {
 		}
 	}
 
+	// A lower rank goes first: 0 for a self-deploying entry, and 1 for the others. Each deployed directory that contains
+	// the entry adds 2.
 	for i, e := range entries {
 		switch {
 		case e.included: // only becomes a root in a cycle, or if an unused component includes it
@@ -368,7 +376,7 @@ type deployTarget struct{ file, dir string }
 
 // deployTargetsIn returns the local directories and charts that the deployers in a file refer to.
 func (s *scanner) deployTargetsIn(file string) (targets []deployTarget) {
-	if !filepath.IsAbs(file) {
+	if !filepath.IsAbs(file) { // a stream, such as stdin
 		return nil
 	}
 

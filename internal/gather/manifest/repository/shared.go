@@ -38,6 +38,7 @@ func (r *Repository) shareObjects(clusters []*Root) {
 	}
 
 	for _, c := range clusters {
+		// Collect the keys of candidates that the cluster needs. Routes also need Gateways and ReferenceGrants, under "".
 		var wanted []string
 		for _, d := range c.Documents {
 			if kind := d.Header().Kind; strings.HasSuffix(kind, "Route") {
@@ -56,6 +57,7 @@ func (r *Repository) shareObjects(clusters []*Root) {
 // borrowObjects adds candidates to SharedDocuments. It skips objects from roots that conflict with r or target another
 // cluster, objects that r defines itself, and objects that different roots define differently.
 func (r *Root) borrowObjects(candidates []sharedObject) {
+	// r is a cluster made from a single root.
 	own := r.members[0]
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(o sharedObject) bool {
 		return o.root == own || o.root.cluster != own.cluster || own.ConflictsWith(o.root)
