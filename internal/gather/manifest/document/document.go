@@ -161,6 +161,7 @@ var (
 // Split splits a file into documents at the same separators as kubectl. kubectl's own reader is not used, because it
 // reports no line numbers and stops at the first error.
 func Split(file string, text []byte) (docs []*Document) {
+	// text[start:end] is the current document so far, and firstLine is the line on which it starts.
 	start := 0
 	end := 0
 	firstLine := 1
@@ -178,6 +179,7 @@ func Split(file string, text []byte) (docs []*Document) {
 				firstLine = lineNumber
 			}
 		} else if string(bytes.TrimRight(line, " \n")) == "..." || bytes.HasPrefix(line, []byte("%YAML ")) {
+			// YAML's end marker and its version directive end a document too.
 			docs = append(docs, splitJSON(file, firstLine, text[start:end])...)
 			start = end + len(line)
 			firstLine = lineNumber + 1
@@ -199,6 +201,7 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 		}
 
 		end := int(decoder.InputOffset())
+		// Advance firstLine past the white space before the object, and then past the object itself.
 		firstLine += bytes.Count(text[:end-len(value)], []byte("\n"))
 		docs = append(docs, &Document{file: file, firstLine: firstLine, text: value})
 		firstLine += bytes.Count(value, []byte("\n"))
@@ -218,6 +221,7 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 
 // toJSON converts the document to JSON. On failure it also returns the line of the error, relative to the document.
 func (d *Document) toJSON() (value []byte, line int, err error) {
+	// Valid JSON is used as it is, unless it has a number such as 80.0, which the YAML parser turns into 80.
 	if json.Valid(d.text) && !wholeFloat.Match(d.text) {
 		return bytes.TrimSpace(d.text), 0, nil
 	}
@@ -234,6 +238,7 @@ func (d *Document) toJSON() (value []byte, line int, err error) {
 	case err == nil:
 		return value, 0, nil
 	case looksLikeJSON && errors.As(json.Unmarshal(d.text, new(json.RawMessage)), &syntaxErr):
+		// The text was meant as JSON, so report the JSON parser's error instead of the YAML parser's.
 		return nil, d.lineAt(max(0, int(syntaxErr.Offset)-1)), fmt.Errorf("invalid JSON: %w", syntaxErr)
 	}
 

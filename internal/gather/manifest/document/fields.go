@@ -31,7 +31,7 @@ func (d *Document) Field(field string) []byte {
 	return value
 }
 
-// WalkLeaves calls visit for each string and number in a JSON value, with its path.
+// WalkLeaves calls visit for each string and non-negative number in a JSON value, with its dotted path.
 func WalkLeaves(value []byte, path string, visit func(path, text string)) {
 	const maxDepth = 32 // bounds the cost: each level parses its whole subtree again
 	switch {

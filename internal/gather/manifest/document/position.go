@@ -94,6 +94,7 @@ func (d *Document) Locate(field string) Position {
 		return d.locate(field)
 	}
 
+	// Parse the document once. If that fails, an empty tree keeps later calls from trying again.
 	if d.tree == nil {
 		d.tree = &yamlnode.Node{}
 		if yamlnode.Unmarshal(d.text, d.tree) != nil {
@@ -105,6 +106,7 @@ func (d *Document) Locate(field string) Position {
 		return d.positionAt(1)
 	}
 
+	// Walk down the path as far as it exists, and remember the line of the last key found.
 	node := d.tree.Content[0]
 	line := node.Line
 	for field = DottedPath(field); field != ""; {
@@ -134,11 +136,14 @@ func findChild(node *yamlnode.Node, field string) (name, value *yamlnode.Node) {
 	if node.Kind == yamlnode.SequenceNode {
 		index, _, _ := strings.Cut(field, ".")
 		if i, err := strconv.Atoi(index); err == nil && i >= 0 && i < len(node.Content) {
+			// A list item has no key node, so make one up from its index.
 			return &yamlnode.Node{Value: index, Line: node.Content[i].Line}, node.Content[i]
 		}
 		return nil, nil
 	}
 
+	// In a mapping, keys and values alternate. Keys may contain dots, so take the longest key that the path starts with.
+	// The maps merged in with "<<" are searched only if no key matches.
 	var merged []*yamlnode.Node
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		k, v := node.Content[i], node.Content[i+1]
