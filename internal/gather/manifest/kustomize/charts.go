@@ -58,6 +58,7 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 
 	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
 
+	// Like kustomize, look for the chart in the chart home first. A chart without a repository can only be there.
 	globals := cmp.Or(k.HelmGlobals, new(types.HelmGlobals))
 	home := resolvePath(c.dir, cmp.Or(globals.ChartHome, types.HelmDefaultHome))
 	if chart.Repo != "" && chart.Version != "" {
@@ -80,6 +81,8 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 			rel.Failf("there is no file %s", entry)
 		}
 	}
+	// valuesMerge says how valuesInline and valuesFile combine. Inline values win by default. With "replace" they are used
+	// alone, and with "merge" the file wins.
 	if chart.ValuesFile != "" && (chart.ValuesMerge != "replace" || len(chart.ValuesInline) == 0) {
 		addFile(chart.ValuesFile)
 	}

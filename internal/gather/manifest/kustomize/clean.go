@@ -41,7 +41,7 @@ func (c *cleaner) cleanKustomization(k *Kustomization) {
 	k.FixKustomization()
 	k.Resources = c.cleanSources("resources", k.Resources, k)
 	k.Components = c.cleanSources("components", k.Components, k)
-	if c.dir == c.Dir {
+	if c.dir == c.Dir { // the top-level kustomization
 		c.outerNamespace = k.Namespace
 		k.Resources = append(k.Resources, c.addRenderedObjects(c.Objects)...)
 	}
@@ -83,6 +83,7 @@ func (c *cleaner) cleanKustomization(k *Kustomization) {
 		c.warnSkipped("validators", reasonNoPlugins)
 	}
 
+	// These fields were converted above, or are left out.
 	k.CommonLabels = nil
 	k.Vars = nil // references to vars stay in the objects, where they count as unknown values
 	k.HelmCharts = nil
@@ -129,7 +130,7 @@ func (c *cleaner) localizeNamedEntry(field string, entry *string, displayName st
 		*entry = path
 	case remotePattern.MatchString(*entry):
 		c.reportProblem(field, *entry, displayName+": minato fetches nothing, so this is left out", true)
-	case err == nil:
+	case err == nil: // the file exists
 		c.reportProblem(field, *entry, displayName+": it is outside the repository, so it is left out", true)
 	default:
 		// Generator inputs often contain passwords and are not committed, so a missing one is only a warning.
@@ -220,6 +221,7 @@ func (c *cleaner) cleanPlugins(field string, entries []string, k *Kustomization)
 				kept = append(kept, c.addVirtualFile(canonicalJSON(value)))
 			default:
 				c.reportProblem(field, strings.TrimSpace(entry), reasonNoPlugins, true)
+				// A skipped generator might have produced any object, so leave a gap, unless it only generates Secrets.
 				if field == "generators" && !secretGeneratorKind.MatchString(h.Kind) {
 					gap := c.addGap(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)})
 					k.Resources = append(k.Resources, gap)
@@ -307,7 +309,8 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 		return err != nil
 	})
 
-	if c.lenient && g.Behavior != "" { // the object to merge with may be in a skipped source
+	// The object to merge with may be in a skipped source, so generate a separate object under another name.
+	if c.lenient && g.Behavior != "" {
 		g.Name = fmt.Sprint(g.Name, "-", len(c.servedFiles))
 		g.Behavior = ""
 	}

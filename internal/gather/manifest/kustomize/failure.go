@@ -110,6 +110,7 @@ func (b *build) describeFailure(err error) document.Diagnostic {
 		return *b.syntaxProblem
 	}
 
+	// A syntax error in one of the manifests has a line number, so prefer it to kustomize's message.
 	for _, file := range b.Files {
 		for _, d := range b.loadDocuments(file) {
 			if _, problem := d.JSON(); problem != nil && d.Mentions("apiVersion") && isYAML(file) {
@@ -167,6 +168,7 @@ func (b *build) failedJSONPatch(message string) *patch {
 		Path string `json:"path"`
 	}
 
+	// Only one of the pattern's groups has matched, and it holds the name of the operation.
 	failedOp := cmp.Or(match[1:]...)
 	mentionsPath := strings.Contains(message, "/")
 

@@ -42,6 +42,8 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 		return text, nil
 	}
 
+	// If the target lists its Resources, serve a generated kustomization.yaml and hide real kustomization files next to
+	// it.
 	isTarget := filepath.Dir(path) == b.Dir
 	generated := isTarget && b.Resources != nil
 	if generated && filepath.Base(path) == konfig.DefaultKustomizationFileName() {

@@ -45,6 +45,7 @@ type fieldLocator struct {
 func (r *fieldLocator) locate(field string) document.Position {
 	header := document.DecodeLenient[document.Header](r.value)
 	original := r.originalDocument(header)
+	// A ConfigMap whose source document has another kind was made by a configMapGenerator.
 	if key, ok := strings.CutPrefix(field, "data["); ok && original.Header().Kind != header.Kind {
 		value := document.DecodeLenient[string](original.WithContent(r.value).Field(field))
 		position := r.locateGeneratedKey(header.Metadata.Name, strings.TrimSuffix(key, "]"), value)
@@ -66,10 +67,11 @@ func (r *fieldLocator) locate(field string) document.Position {
 	if position, found := r.locateInPatches(header, parent, key, value); found {
 		return position
 	}
-	// a patch moved the env variable within its list
+	// An env variable may only have been moved within its list by a patch. Its value is then still in the original.
 	if position, found := original.FindLine(key, value); found && key == "value" {
 		return position
 	}
+	// The new value was not found, so settle for a patch that has the key.
 	if position, found := r.locateInPatches(header, parent, key); found {
 		return position
 	}
@@ -91,6 +93,7 @@ func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Posi
 
 		k := document.DecodeLenient[Kustomization](r.firstDocument(kustomization).Field(""))
 		for _, g := range k.ConfigMapGenerator {
+			// KEY=VALUE may be in one of the generator's env files, or among the literals in the kustomization itself.
 			for _, file := range append(g.EnvSources, filepath.Base(kustomization)) {
 				doc := r.firstDocument(resolvePath(filepath.Dir(kustomization), file))
 				position, found := doc.FindLine(key+"=", value)

@@ -36,6 +36,7 @@ func (c *cleaner) cleanPatches(k *Kustomization) {
 	for i, written := range k.PatchesJson6902 {
 		for _, p := range c.cleanPatch(fmt.Sprintf("patchesJson6902[%d]", i), written) {
 			config, _ := json.Marshal(p) // cannot fail: the value was decoded from JSON
+			// config[1:] drops the opening brace, which splices the patch's fields into the transformer object.
 			transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 				`{"apiVersion": "builtin", "kind": "PatchTransformer", `+
 					`"metadata": {"name": "json6902-%d"}, %s`, len(transformers), config[1:])))
@@ -78,6 +79,7 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 	}
 
 	for _, d := range documents {
+		// An unparsable inline patch with YAML aliases may expand without limit, so keep it away from kustomize.
 		if _, problem := d.JSON(); problem != nil && p.Path == "" && hasAlias([]byte(p.Patch)) {
 			c.reportProblem(field, "", problem.Reason, false)
 			return nil
@@ -103,6 +105,7 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 		}
 	}
 
+	// If nothing was rewritten, pass p on. Otherwise kustomize will not read the patch file, so record that file here.
 	if len(patches) == 0 {
 		return []Patch{p}
 	}
