@@ -47,7 +47,7 @@ func readMetadata(dir, name string) Metadata {
 }
 
 // stageChart makes a chart available to Helm and returns its path. A remote chart is downloaded to the cache. A local
-// chart is copied to the directory to, along with any dependencies that it does not vendor.
+// chart is copied to the target directory, along with any dependencies that it does not vendor.
 func (s *store) stageChart(c Chart, to string) (string, error) {
 	if c.Dir == "" {
 		return s.ensureArchive(c)

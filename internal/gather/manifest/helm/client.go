@@ -57,6 +57,7 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 		return nil, errors.New("its host has a zone")
 	}
 
+	// An entry that names the host wins over AnyHost, and also allows private addresses.
 	for _, host := range c.hosts {
 		nameMatches, _ := path.Match(strings.ToLower(host), strings.ToLower(u.Hostname()))
 		if host == AnyHost {
@@ -69,6 +70,7 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 	if t == nil {
 		return nil, fmt.Errorf("--helm-download does not name the host %s", u.Hostname())
 	}
+	// Only AnyHost matched. Check an IP address here already, because a request through a proxy skips the dialer's check.
 	if a, err := netip.ParseAddr(u.Hostname()); err == nil && checkPublic(a) != nil {
 		return nil, checkPublic(a)
 	}

@@ -164,6 +164,7 @@ func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, er
 		return nil, context.Cause(ctx)
 	}
 
+	// Helm reports a failure on a line that starts with "Error: ". Return that text without the temporary path.
 	_, message, hasMessage := strings.Cut("\n"+string(stderr.text), "\nError: ")
 	if err != nil && hasMessage {
 		message, _, _ = strings.Cut(message, "Use --debug")

@@ -92,9 +92,9 @@ type Result struct {
 // crdKindLine identifies CRDs. They are dropped, because they are large and do not affect connections.
 const crdKindLine = "\nkind: CustomResourceDefinition\n"
 
-// Start begins to render a release in the background, and returns a function that waits for the result. Call wait from
-// the calling goroutine, because documents are not safe for concurrent use. If r is nil, the release is reported as
-// unrendered.
+// Start begins to render a release in the background, and returns a function that waits for the result. Call wait on
+// the goroutine that called Start, because documents are not safe for concurrent use. If r is nil, the release is
+// reported as unrendered.
 func (r *Renderer) Start(rel Release) (wait func() Result) {
 	if r == nil {
 		return func() Result { return Result{Problems: []document.Diagnostic{rel.UnrenderedWarning()}} }
@@ -184,7 +184,7 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 		template, isLocal := rel.templateFile(d)
 		doc := document.NewRendered(value, file, run, func(field string) document.Position {
 			position := locateValue(slices.Concat(rel.defaults, rel.Values), d, field)
-			// a standalone chart has no release to point to
+			// A standalone chart has no release object to point to, so point to its template.
 			if position.File == "" && isLocal && filepath.Base(file) == ChartFile {
 				return document.Position{File: template}
 			}

@@ -69,6 +69,7 @@ func (s *store) ensureArchive(c Chart) (string, error) {
 	return s.archives.getOrCompute(file, func() (string, error) {
 		offline := len(s.hosts) == 0
 		stat, statErr := os.Stat(file)
+		// Use the cached archive, unless it is for a version range, has expired, and can be downloaded again.
 		if statErr == nil && (offline || isExactVersion(c.Version) || time.Since(stat.ModTime()) < versionRangeTTL) {
 			return file, nil
 		}
@@ -119,6 +120,7 @@ func (s *store) downloadChart(u *url.URL, c Chart, name, file string) (err error
 		return err
 	}
 
+	// Write to a temporary file first, so that another process never reads half an archive.
 	partial := fmt.Sprint(file, ".", os.Getpid())
 	defer os.Remove(partial)
 
@@ -164,6 +166,7 @@ func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) 
 		target.RawQuery = cmp.Or(repository.RawQuery, target.RawQuery)
 	}
 	if target.Scheme == "oci" {
+		// The index points into an OCI registry. Drop the tag from the path, because the version is passed separately.
 		target.Path, _, _ = strings.Cut(target.Path, ":")
 		return s.pullChart(target, e.version, false)
 	}

@@ -30,6 +30,7 @@ func (rel *Release) AddValuesField(d *document.Document, field string) {
 	if text := document.DecodeLenient[string](value); text != "" {
 		start := d.Locate(field)
 		rel.addValuesDocuments(document.Split(start.File, []byte(text)), func(at document.Position) document.Position {
+			// Only in a literal block (`key: |`) do the lines of the string match the lines of the file.
 			if !strings.Contains(start.Text, ": |") {
 				return start
 			}
@@ -77,7 +78,7 @@ func (rel *Release) addValuesDocuments(
 			rel.Failf("the values at %s are not valid YAML", mapPosition(problem.Position))
 		case !json.Valid(value):
 			rel.Failf("the values at %s are not valid YAML", mapPosition(doc.Locate("")))
-		case string(value) == "null":
+		case string(value) == "null": // an empty document
 		case value[0] != '{':
 			rel.Failf("the values at %s are no map", mapPosition(doc.Locate("")))
 		case doc.Field("sops.mac") != nil:
@@ -117,8 +118,8 @@ func overlayJSON(base, override []byte) []byte {
 
 var portVariable = regexp.MustCompile(`(?i)port":"(\$\{[^"]+\})"`)
 
-// portVariables returns the unresolved variables that are used as port numbers. Unlike variables in names, they are
-// lost when a template converts them.
+// portVariables returns the unresolved variables that are used as port numbers. A variable in a name survives
+// rendering, but one in a port is lost when a template converts it to a number.
 func (rel Release) portVariables(values []byte) (variables []string) {
 	for _, s := range rel.Settings {
 		values = fmt.Appendf(slices.Clip(values), "%q:%q", s.Name, s.Value)
@@ -139,6 +140,7 @@ func locateValue(sources []Values, rendered *document.Document, field string) (p
 		return position
 	}
 
+	// Starting at 1 requires at least two shared words. Later sources are searched first, so they win a tie.
 	bestScore := 1
 	document.WalkLeaves(rendered.Field(field), field, func(field, wanted string) {
 		words := wordPattern.FindAllString(rendered.Header().Kind+" "+strings.TrimPrefix(field, "spec."), -1)
@@ -155,7 +157,7 @@ func locateValue(sources []Values, rendered *document.Document, field string) (p
 				}
 				if shared > bestScore {
 					bestScore = shared
-					position = v.Locate(path[1:])
+					position = v.Locate(path[1:]) // without the leading dot
 				}
 			})
 		}
@@ -175,6 +177,7 @@ func (rel Release) redactValues(message string) string {
 	collectSecret := func(path, text string) {
 		isSecret := redact.IsCredentialName(path) || sensitivePath.MatchString(path) || secretValue.MatchString(text)
 		if len(text) > 3 && isSecret {
+			// A template may print the value as it is, escaped, or in base64.
 			quoted := strconv.Quote(text)
 			secrets = append(secrets, text, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(text)))
 			for line := range strings.Lines(text) { // toYaml re-indents multi-line values
@@ -193,6 +196,7 @@ func (rel Release) redactValues(message string) string {
 		collectSecret(s.Name, s.Value)
 	}
 
+	// Mask the longest secrets first, because a shorter one may be part of a longer one.
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) })
 	for _, s := range secrets {
 		message = strings.ReplaceAll(message, s, redact.Mask)
