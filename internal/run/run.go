@@ -144,10 +144,10 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	r.OnClose(unlock)
 	r.Run("log rotation", r.rotateLogs)
 
-	failed := false
-	podsRan := containerd.InUse(r.containerdConfig())
+	startFailed := false
+	podsWereRunning := containerd.InUse(r.containerdConfig())
 	r.OnClose(func() {
-		if failed && !podsRan {
+		if startFailed && !podsWereRunning {
 			if err := teardown.RemoveRuntimeState(context.WithoutCancel(ctx), inst, progress.New(nil)); err != nil {
 				opt.Log.Warn("removing what was started failed", "error", err)
 			}
@@ -159,7 +159,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 			err = cause // the failed component's error is more useful than those of its dependents
 		}
 
-		failed = true
+		startFailed = true
 		r.Stop()
 		cleanupErr := progress.RunWithTimeout("the cleanup", startupTimeout, func() error {
 			r.Shutdown()

@@ -76,7 +76,7 @@ func describeMissing(missing []Feature) string {
 // suggestFix returns advice on how to get the missing features. It suggests modprobe only for modules that are not
 // loaded and that the kernel may have been built with.
 func suggestFix(s System, missing []Feature) string {
-	var modprobes, options, unbuiltOptions, advice []string
+	var modprobes, moduleOptions, unbuiltOptions, advice []string
 	config := readKernelConfig(s)
 	for _, f := range missing {
 		option := "CONFIG_" + f.KernelOption
@@ -88,7 +88,7 @@ func suggestFix(s System, missing []Feature) string {
 			unbuiltOptions = append(unbuiltOptions, option)
 		default:
 			modprobes = append(modprobes, "modprobe "+f.Module)
-			options = append(options, option)
+			moduleOptions = append(moduleOptions, option)
 		}
 	}
 
@@ -100,7 +100,7 @@ func suggestFix(s System, missing []Feature) string {
 		load := strings.Join(modprobes,
 			"; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
 		if config == "" {
-			load += ", or use a kernel with " + strings.Join(options, ", ")
+			load += ", or use a kernel with " + strings.Join(moduleOptions, ", ")
 		}
 		advice = append(advice, load)
 	}

@@ -35,31 +35,31 @@ var nfTablesModule = module{name: "nf_tables", kernelOption: "NF_TABLES", chainT
 // netfilterModules lists the modules that minato's rules need. A module without a rule provides the chain type that the
 // modules after it depend on.
 func netfilterModules(f nfnl.Family) []module {
-	r := nfnl.R(0)
-	ip := "ipv4"
-	addr := nfnl.Immediate(r, make([]byte, 4))
+	register := nfnl.R(0)
+	familyName := "ipv4"
+	loadAddr := nfnl.Immediate(register, make([]byte, 4))
 	if f == nfnl.IPv6 {
-		ip = "ipv6"
-		addr = nfnl.Immediate(r, make([]byte, 16))
+		familyName = "ipv6"
+		loadAddr = nfnl.Immediate(register, make([]byte, 16))
 	}
 
 	return []module{
 		nfTablesModule,
 		// nft_counter is part of nf_tables since Linux 5.17.
 		{name: "nft_counter", kernelOption: "NFT_COUNTER", chainType: "filter", rule: []nfnl.Expr{nfnl.Counter()}},
-		{name: "nft_ct", kernelOption: "NFT_CT", chainType: "filter", rule: []nfnl.Expr{nfnl.Ct(nfnl.CtState, r)}},
-		{name: "nft_numgen", kernelOption: "NFT_NUMGEN", chainType: "filter", rule: []nfnl.Expr{nfnl.Random(2, r)}},
+		{name: "nft_ct", kernelOption: "NFT_CT", chainType: "filter", rule: []nfnl.Expr{nfnl.Ct(nfnl.CtState, register)}},
+		{name: "nft_numgen", kernelOption: "NFT_NUMGEN", chainType: "filter", rule: []nfnl.Expr{nfnl.Random(2, register)}},
 		{
-			name:         "nft_reject_" + ip,
+			name:         "nft_reject_" + familyName,
 			kernelOption: "NFT_REJECT",
 			chainType:    "filter",
 			rule:         []nfnl.Expr{nfnl.RejectPortUnreachable(f)},
 		},
 		{
-			name:         "nft_dup_" + ip,
-			kernelOption: "NFT_DUP_" + strings.ToUpper(ip),
+			name:         "nft_dup_" + familyName,
+			kernelOption: "NFT_DUP_" + strings.ToUpper(familyName),
 			chainType:    "filter",
-			rule:         []nfnl.Expr{addr, nfnl.Duplicate(r)},
+			rule:         []nfnl.Expr{loadAddr, nfnl.Duplicate(register)},
 			impact: "connections break when a LoadBalancer IP moves to another node, " +
 				"and direct server return is unavailable",
 		},
@@ -71,7 +71,7 @@ func netfilterModules(f nfnl.Family) []module {
 			impact:       "minato cannot open the firewall of iptables, ufw or Docker",
 		},
 		{name: "nft_chain_nat", kernelOption: "NFT_NAT", chainType: "nat"},
-		{name: "nft_nat", kernelOption: "NFT_NAT", chainType: "nat", rule: []nfnl.Expr{addr, nfnl.SNAT(f, r)}},
+		{name: "nft_nat", kernelOption: "NFT_NAT", chainType: "nat", rule: []nfnl.Expr{loadAddr, nfnl.SNAT(f, register)}},
 		{name: "nft_masq", kernelOption: "NFT_MASQ", chainType: "nat", rule: []nfnl.Expr{nfnl.Masquerade()}},
 	}
 }

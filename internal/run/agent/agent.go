@@ -140,7 +140,7 @@ func (a *agent) start() (err error) {
 		return err
 	}
 
-	key, err := a.HeartbeatKey()
+	heartbeatKey, err := a.HeartbeatKey()
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (a *agent) start() (err error) {
 
 	components := a.Components
 	// The proxy reads the node's addresses from snapshots. Other components and heartbeats need them up front.
-	needsAddrs := components != Components{Proxy: true} || key != nil
+	needsAddrs := components != Components{Proxy: true} || heartbeatKey != nil
 	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
 	if err := a.startServiceRanges(); err != nil {
 		return err
@@ -230,7 +230,7 @@ func (a *agent) start() (err error) {
 				Proxy:        components.Proxy,
 				LoadBalancer: components.LoadBalancer && len(fallbackAddrs) > 0,
 			}
-			key = nil
+			heartbeatKey = nil
 		}
 	}
 
@@ -241,7 +241,7 @@ func (a *agent) start() (err error) {
 		}
 	}
 
-	a.heartbeatSource = a.startHeartbeats(self, key)
+	a.heartbeatSource = a.startHeartbeats(self, heartbeatKey)
 	config := a.nodeConfig(self, a.heartbeatSource)
 	if a.Components.LoadBalancer && len(self.Addrs) == 0 {
 		config.Node.Addrs = fallbackAddrs

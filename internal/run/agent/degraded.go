@@ -82,8 +82,8 @@ func fallbackNodeAddrs() []netip.Addr {
 
 // watchNodeAddrs warns if the local Node does not exist or its addresses are not assigned to this machine. If
 // needsAddrs is set, it restarts the agent as soon as more addresses are usable than the current ones.
-func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []netip.Addr) error {
-	if needsAddrs && len(current) == 0 {
+func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse []netip.Addr) error {
+	if needsAddrs && len(addrsInUse) == 0 {
 		a.Log.Warn("the node's addresses are not known yet; dns, ingress and heartbeats wait for them",
 			"node", a.NodeName)
 	}
@@ -95,11 +95,11 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 	for {
 		snapshot := a.builder.Current()
 		problem := "the cluster has no Node of this name with an address; check --node-name"
-		next := changed
+		nextSnapshot := changed
 		var recheck <-chan time.Time
 		if n := snapshot.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 			usable := usableAddrs(n.Addrs)
-			if needsAddrs && len(usable) > len(current) {
+			if needsAddrs && len(usable) > len(addrsInUse) {
 				return restartError{}
 			}
 			if !needsAddrs || len(usable) == len(n.Addrs) {
@@ -108,7 +108,7 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 			}
 
 			problem = fmt.Sprintf("the links of this machine do not have all addresses of its Node, %v", n.Addrs)
-			next = nil
+			nextSnapshot = nil
 			recheck = time.After(time.Second)
 		}
 
@@ -120,7 +120,7 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, current []n
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-next:
+		case <-nextSnapshot:
 		case <-recheck:
 		}
 	}

@@ -113,11 +113,11 @@ func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unl
 // tryNodeLock makes one attempt to take the node lock, and returns nil if that fails. A second lock serializes the
 // attempts, because the node lock is briefly free during a handover and a third agent must not grab it.
 func (c Config) tryNodeLock(takeOver func() error) (unlock func(), err error) {
-	endTurn, err := c.tryLock("turn.lock")
-	if endTurn == nil {
+	releaseTurnLock, err := c.tryLock("turn.lock")
+	if releaseTurnLock == nil {
 		return nil, err
 	}
-	defer endTurn()
+	defer releaseTurnLock()
 
 	if unlock, err = c.tryLock(nodeLockFile); err != nil || unlock != nil {
 		return unlock, err

@@ -53,9 +53,9 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	}
 
 	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: attached.MAC, Sandbox: r.Netns}}}
-	first := 0
+	interfaceIndex := 0
 	for i, addr := range attached.Addrs {
-		ip := cni.IP{Address: addr.String(), Interface: &first}
+		ip := cni.IP{Address: addr.String(), Interface: &interfaceIndex}
 		if i < len(attached.Gateways) {
 			ip.Gateway = attached.Gateways[i].String()
 			result.Routes = append(result.Routes, cni.Route{Dst: defaultRouteDst(addr.Addr()), GW: ip.Gateway})

@@ -239,12 +239,12 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 		return header, err
 	}
 
-	names := []string{"etcd", "pki", "ingress-default.pem", "instance.json"}
+	replacedPaths := []string{"etcd", "pki", "ingress-default.pem", "instance.json"}
 	for _, n := range header.Config.Nodes {
-		names = append(names, filepath.Join("nodes", n.Name, "manifests"))
+		replacedPaths = append(replacedPaths, filepath.Join("nodes", n.Name, "manifests"))
 	}
 
-	for _, name := range names {
+	for _, name := range replacedPaths {
 		if err := replacePath(filepath.Join(staging.StateDir, name), filepath.Join(inst.StateDir, name)); err != nil {
 			return header, fmt.Errorf("put %s in its place: %w", name, err)
 		}

@@ -145,9 +145,9 @@ func (v lanView) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
 // chooseAddr returns the load balancer address of a Service port, falling back to a NodePort. If node is set, only that
 // node's NodePort is considered. Addresses held by another Service are already missing from svc.Frontends.
 func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
-	restricted := len(svc.SourceRanges) > 0 // NodePorts would bypass the ranges
+	hasSourceRanges := len(svc.SourceRanges) > 0 // NodePorts would bypass the ranges
 	frontends := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
-		usable := (f.Kind == model.NodePort && !restricted) || (node == "" && v.isAllocated(svc, f))
+		usable := (f.Kind == model.NodePort && !hasSourceRanges) || (node == "" && v.isAllocated(svc, f))
 		return !usable
 	})
 
@@ -164,7 +164,7 @@ func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none
 			"come; add a range for it", svc.Name, v.settings.HostAddrs())
 	case addr.IsValid():
 		return addr, nil
-	case restricted && node != "":
+	case hasSourceRanges && node != "":
 		return none, fmt.Errorf("a NodePort would bypass the loadBalancerSourceRanges of Service %s; leave out --node",
 			svc.Name)
 	case node != "":

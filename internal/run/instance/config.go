@@ -64,24 +64,24 @@ func (c Config) Complete(numNodes int) (Config, error) {
 
 // assignNodeAddrs gives every node one address of each family, in the order of the families.
 func (c *Config) assignNodeAddrs() error {
-	given := make([][]netip.Addr, len(c.Nodes))
+	requested := make([][]netip.Addr, len(c.Nodes))
 	for i := range c.Nodes {
-		given[i] = c.Nodes[i].Addrs
+		requested[i] = c.Nodes[i].Addrs
 		c.Nodes[i].Addrs = nil
 	}
 
 	for _, f := range c.Families {
 		var used []netip.Addr
-		for _, addrs := range given {
+		for _, addrs := range requested {
 			used = append(used, addrs...)
 		}
 
 		nextAddr := f.firstNodeAddr()
 		for i := range c.Nodes {
-			match := slices.IndexFunc(given[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
+			match := slices.IndexFunc(requested[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
 			if match >= 0 {
-				c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, given[i][match])
-				given[i] = slices.Delete(slices.Clone(given[i]), match, match+1)
+				c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, requested[i][match])
+				requested[i] = slices.Delete(slices.Clone(requested[i]), match, match+1)
 				continue
 			}
 
@@ -94,10 +94,10 @@ func (c *Config) assignNodeAddrs() error {
 	}
 
 	for i, n := range c.Nodes {
-		if len(given[i]) > 0 {
+		if len(requested[i]) > 0 {
 			return fmt.Errorf(
 				"node %s cannot have the address %s; give it one address of each IP family of the instance (--ip-family)", n.Name,
-				given[i][0])
+				requested[i][0])
 		}
 	}
 	return nil

@@ -64,17 +64,17 @@ func ParseFamilies(s string) ([]Family, error) {
 
 // SetRanges sets the ranges from a flag, at most one for each family. A family without a new range keeps its old one.
 func SetRanges(families []Family, flag string, given []netip.Prefix, field func(*Family) *netip.Prefix) error {
-	set := map[bool]bool{}
+	isFamilySet := map[bool]bool{}
 	for _, p := range given {
 		i := slices.IndexFunc(families, func(f Family) bool { return f.IPv6 == p.Addr().Is6() })
 		switch {
 		case i < 0:
 			return fmt.Errorf(
 				"--%s %s is of an IP family that the instance does not have; add --ip-family dual, or leave the range out", flag, p)
-		case set[families[i].IPv6]:
+		case isFamilySet[families[i].IPv6]:
 			return fmt.Errorf("--%s %s is the second range of its IP family; give one of each family", flag, p)
 		}
-		set[families[i].IPv6] = true
+		isFamilySet[families[i].IPv6] = true
 		*field(&families[i]) = p
 	}
 	return nil

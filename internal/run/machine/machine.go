@@ -47,7 +47,7 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 	}
 
 	families := append([]instance.Family{}, cfg.Families...)
-	next := instance.Node{
+	updated := instance.Node{
 		Name:          node.Name,
 		ExplicitAddrs: node.ExplicitAddrs,
 		PreviousAddrs: slices.Clone(node.PreviousAddrs),
@@ -62,11 +62,11 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		}
 
 		addr := network.Addr.Addr()
-		known := slices.IndexFunc(next.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr })
-		if known >= 0 { // the host is back at an earlier address
-			next.PreviousAddrs = slices.Delete(next.PreviousAddrs, known, known+1)
+		previousIndex := slices.IndexFunc(updated.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr })
+		if previousIndex >= 0 { // the host is back at an earlier address
+			updated.PreviousAddrs = slices.Delete(updated.PreviousAddrs, previousIndex, previousIndex+1)
 		} else if addr != p.Addr && p.Interface != "" {
-			next.PreviousAddrs = slices.Insert(next.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
+			updated.PreviousAddrs = slices.Insert(updated.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
 		}
 
 		if network.IsVirtual && network.Interface != p.Interface {
@@ -74,13 +74,13 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		}
 
 		families[i].NodeCIDR = network.Addr.Masked()
-		next.Addrs = append(next.Addrs, addr)
-		next.Interfaces = append(next.Interfaces, network.Interface)
+		updated.Addrs = append(updated.Addrs, addr)
+		updated.Interfaces = append(updated.Interfaces, network.Interface)
 		routers = append(routers, network.Routers...)
 	}
 
-	next.PreviousAddrs = next.PreviousAddrs[:min(len(next.PreviousAddrs), maxPreviousAddrs)]
-	cfg.Nodes = []instance.Node{next}
+	updated.PreviousAddrs = updated.PreviousAddrs[:min(len(updated.PreviousAddrs), maxPreviousAddrs)]
+	cfg.Nodes = []instance.Node{updated}
 	cfg.Families = families
 	return cfg, routers, nil
 }

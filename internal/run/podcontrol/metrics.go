@@ -206,8 +206,8 @@ func (g gaugeWriter) writeCertificates(s *model.Snapshot) {
 		}
 	}
 
-	for o, end := range earliest {
+	for o, expiry := range earliest {
 		g.set("minato_certificate_expiry_timestamp_seconds", "When the first certificate of an object ends.",
-			float64(end.Unix()), "kind", o.kind, "namespace", o.namespace, "name", o.name)
+			float64(expiry.Unix()), "kind", o.kind, "namespace", o.namespace, "name", o.name)
 	}
 }

@@ -101,10 +101,10 @@ func (e *Enforcer) Close() {
 // a moment later, and a trial sandbox never gets one.
 func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	const attempts, pause = 20, 100 * time.Millisecond
-	known, err := e.attachAndSync(ctx, s)
-	for i := 0; i < attempts && !known && err == nil; i++ {
+	podKnown, err := e.attachAndSync(ctx, s)
+	for i := 0; i < attempts && !podKnown && err == nil; i++ {
 		if err = wake.Sleep(ctx, pause); err == nil {
-			known, err = e.attachAndSync(ctx, s)
+			podKnown, err = e.attachAndSync(ctx, s)
 		}
 	}
 
@@ -115,7 +115,7 @@ func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 }
 
 // attachAndSync adds a sandbox and syncs. known is false if the sandbox's Pod is needed but has not been seen yet.
-func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (known bool, err error) {
+func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (podKnown bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.members.addSandbox(s)

@@ -46,7 +46,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 	}
 
 	slices.SortFunc(addrs, netip.Addr.Compare)
-	cluster := slices.Concat(cfg.NodeCIDRs(), cfg.PodCIDRs(), cfg.ServiceCIDRs())
+	clusterRanges := slices.Concat(cfg.NodeCIDRs(), cfg.PodCIDRs(), cfg.ServiceCIDRs())
 	listen := func(name string, a netip.Addr, port uint16) (net.Listener, error) {
 		addr := netip.AddrPortFrom(a, port).String()
 		return p.Sockets.Listener(name+addr, func() (net.Listener, error) {
@@ -55,7 +55,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 	}
 
 	for _, a := range slices.Compact(addrs) {
-		if !a.Is4() || model.PrefixesContain(cluster, a) {
+		if !a.Is4() || model.PrefixesContain(clusterRanges, a) {
 			continue
 		}
 
@@ -77,7 +77,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 				<-ctx.Done()
 				return l.Close()
 			})
-			p.ingress = append(p.ingress, externalOnlyListener{Listener: l, clusterRanges: cluster})
+			p.ingress = append(p.ingress, externalOnlyListener{Listener: l, clusterRanges: clusterRanges})
 		}
 	}
 	return nil
@@ -120,7 +120,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 	}
 
 	var failing atomic.Bool
-	report := func(err error) {
+	updateStatus := func(err error) {
 		var findings []status.Observation
 		if err != nil {
 			findings = append(findings, status.Observation{
@@ -160,9 +160,9 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 				c, err := lan.Dial(ctx, target)
 				if errors.Is(err, tunnel.ErrNoService) {
 					logFailure(l.Addr(), errors.New("the cluster has no Ingress; create one"))
-					report(nil)
+					updateStatus(nil)
 				} else {
-					report(err)
+					updateStatus(err)
 					if err != nil {
 						logFailure(l.Addr(), err)
 					}

@@ -101,15 +101,15 @@ func (g *Guide) makeRepeatable(ctx context.Context, line string) (string, error)
 
 	// The words after -- are the container's command.
 	flags, arguments, hasArguments := strings.Cut(line, " -- ")
-	manifest := flags + " --dry-run=client -o yaml"
+	printManifest := flags + " --dry-run=client -o yaml"
 	if hasArguments {
-		manifest += " -- " + arguments
+		printManifest += " -- " + arguments
 	}
 
 	kubectl := match[1]
-	existing, err := captureWithTimeout(ctx, g.Host, manifest+" | "+kubectl+" get -f -")
+	existing, err := captureWithTimeout(ctx, g.Host, printManifest+" | "+kubectl+" get -f -")
 	if err != nil || existing.ExitCode != 0 {
 		return line, err
 	}
-	return manifest + " |\n  " + kubectl + " replace -f -", nil
+	return printManifest + " |\n  " + kubectl + " replace -f -", nil
 }

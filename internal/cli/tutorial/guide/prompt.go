@@ -24,13 +24,13 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 		return actionRun, g.runCommands(ctx, s)
 	}
 
-	f, err := g.checkStep(ctx, s)
+	diff, err := g.checkStep(ctx, s)
 	if err != nil {
 		return actionRun, err
 	}
 
 	// If the checks already pass, the guide cannot detect that the learner runs the commands in another terminal.
-	canDetectRun := f != nil
+	canDetectRun := diff != nil
 	if canDetectRun {
 		g.printPrompt(g.Lang.Sprintf("Enter: run it here   s: skip   q: leave   (or type it in another terminal)",
 			"Enter: ここで実行   s: 飛ばす   q: 中断   (別の端末で打ってもかまいません)"))
@@ -40,27 +40,27 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 	}
 
 	for {
-		key, ok, err := g.Host.ReadLine(ctx, pollInterval)
+		key, gotInput, err := g.Host.ReadLine(ctx, pollInterval)
 		switch {
 		case err != nil:
 			return actionRun, err
-		case ok && key == "":
+		case gotInput && key == "":
 			return actionRun, g.runCommands(ctx, s)
-		case ok && key == "n" && !canDetectRun:
+		case gotInput && key == "n" && !canDetectRun:
 			return actionDoneElsewhere, nil
-		case ok && key == "s":
+		case gotInput && key == "s":
 			return actionSkip, nil
-		case ok && (key == "q" || key == "quit" || key == "exit"):
+		case gotInput && (key == "q" || key == "quit" || key == "exit"):
 			return actionRun, ErrQuit
-		case ok:
+		case gotInput:
 			g.printPrompt(g.Lang.Sprintf("Press Enter, s or q. Type commands in another terminal.",
 				"Enter、s、q のどれかを。コマンドは別の端末で打ちます。"))
 		case canDetectRun:
-			f, err := g.checkStep(ctx, s)
+			diff, err := g.checkStep(ctx, s)
 			if err != nil {
 				return actionRun, err
 			}
-			if f == nil {
+			if diff == nil {
 				fmt.Fprintln(g.Out)
 				return actionDoneElsewhere, nil
 			}
@@ -73,11 +73,11 @@ func (g *Guide) promptAfterMismatch(ctx context.Context) (stepAction, error) {
 	g.printPrompt(g.Lang.Sprintf("Enter: check again   r: run the commands again   s: skip   q: leave",
 		"Enter: もう一度確認   r: コマンドをもう一度実行   s: 飛ばす   q: 中断"))
 	for {
-		key, ok, err := g.Host.ReadLine(ctx, time.Minute)
+		key, gotInput, err := g.Host.ReadLine(ctx, time.Minute)
 		switch {
 		case err != nil:
 			return actionRecheck, err
-		case !ok:
+		case !gotInput:
 			// No input yet.
 		case key == "":
 			return actionRecheck, nil
