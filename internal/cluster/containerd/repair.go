@@ -68,8 +68,8 @@ func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStat
 		return err
 	}
 
-	for s, c := range layers {
-		if err := s.setSyncedLabel(ctx, c.summary()); err != nil {
+	for s, stats := range layers {
+		if err := s.setSyncedLabel(ctx, stats.summary()); err != nil {
 			return err
 		}
 	}
@@ -88,12 +88,12 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 	defer images.Close(ctx)
 
 	err = d.withSnapshots(ctx, func(ctx context.Context, all []snapshot) error {
-		named, err := layersOf(ctx, images, refs, all)
+		requested, err := layersOf(ctx, images, refs, all)
 		if err != nil {
 			return err
 		}
 
-		damaged, err := d.checkLayers(ctx, all, named)
+		damaged, err := d.checkLayers(ctx, all, requested)
 		found = len(damaged) > 0
 		if found {
 			err = errors.Join(err, d.removeSnapshots(ctx, runtime, images, withDescendants(damaged, all)))
@@ -110,19 +110,19 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 // checkLayers verifies the named layers and all layers without syncedLabel. It returns the corrupt ones, and syncs and
 // labels the intact ones.
 func (d *Daemon) checkLayers(
-	ctx context.Context, all []snapshot, named map[string]bool,
+	ctx context.Context, all []snapshot, requested map[string]bool,
 ) (damaged []snapshot, err error) {
 	var errs []error
-	good := map[snapshot]layerStats{}
+	toLabel := map[snapshot]layerStats{}
 	for _, s := range all {
-		if !s.isLayer() || (s.isSynced() && !named[s.Name]) {
+		if !s.isLayer() || (s.isSynced() && !requested[s.Name]) {
 			continue
 		}
 
 		intact := false
-		c, err := s.scanFiles(ctx)
+		stats, err := s.scanFiles(ctx)
 		if err == nil {
-			intact, err = s.isIntact(ctx, c)
+			intact, err = s.isIntact(ctx, stats)
 		}
 
 		switch {
@@ -132,10 +132,10 @@ func (d *Daemon) checkLayers(
 			damaged = append(damaged, s)
 			errs = append(errs, s.setSyncedLabel(ctx, "")) // so that the next check finds it if removal fails
 		case !s.isSynced():
-			good[s] = c
+			toLabel[s] = stats
 		}
 	}
-	return damaged, errors.Join(append(errs, d.syncAndLabel(ctx, good))...)
+	return damaged, errors.Join(append(errs, d.syncAndLabel(ctx, toLabel))...)
 }
 
 // layersOf returns the names of all layers of the images in refs.
@@ -201,7 +201,7 @@ func withDescendants(roots, all []snapshot) (ordered []snapshot) {
 // The images are removed first, so that no new container can use them.
 func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.RuntimeService, images ImageService,
 	ordered []snapshot) error {
-	isRemoved := func(name string) bool {
+	isToRemove := func(name string) bool {
 		return slices.ContainsFunc(ordered, func(s snapshot) bool { return s.Name == name })
 	}
 
@@ -209,7 +209,7 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 	errs := []error{err}
 	for _, image := range present {
 		top, err := topLayer(ctx, images, image.Id)
-		if isRemoved(top) {
+		if isToRemove(top) {
 			d.cfg.Log.Warn("an unpacked image is damaged, as by a power cut; removing it to unpack it again",
 				"image", slices.Concat(image.RepoTags, image.RepoDigests))
 			err = images.RemoveImage(ctx, &cri.ImageSpec{Image: image.Id})
@@ -224,7 +224,7 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 	containers, err := runtime.ListContainers(ctx, nil)
 	errs = append(errs, err)
 	for _, c := range containers {
-		if isRemoved(c.Id) {
+		if isToRemove(c.Id) {
 			errs = append(errs, runtime.RemoveContainer(ctx, c.Id))
 		}
 	}
@@ -232,7 +232,7 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	errs = append(errs, err)
 	for _, s := range sandboxes {
-		if isRemoved(s.Id) {
+		if isToRemove(s.Id) {
 			errs = append(errs, runtime.StopPodSandbox(ctx, s.Id), runtime.RemovePodSandbox(ctx, s.Id))
 		}
 	}

@@ -64,11 +64,11 @@ func RestartIfCrashed(ctx context.Context, cfg Config) error {
 		return nil
 	}
 
-	pid, ended, err := files.startProcess()
+	pid, exited, err := files.startProcess()
 	if err != nil {
 		return err
 	}
-	return files.waitUntilReady(ctx, pid, ended)
+	return files.waitUntilReady(ctx, pid, exited)
 }
 
 // connectTimeout is how long Connect waits for an unresponsive containerd.

@@ -46,9 +46,9 @@ type hintingEvents struct{ clientcorev1.EventInterface }
 // CreateWithEventNamespace creates the Event with the hint. It returns the Event with its original message, which the
 // recorder needs to recognize repetitions.
 func (e hintingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
-	advised := event.DeepCopy()
-	advised.Message = messageWithHint(event)
-	created, err := e.CreateWithEventNamespaceWithContext(context.Background(), advised)
+	hinted := event.DeepCopy()
+	hinted.Message = messageWithHint(event)
+	created, err := e.CreateWithEventNamespaceWithContext(context.Background(), hinted)
 	if err == nil {
 		created.Message = event.Message
 	}
@@ -62,13 +62,13 @@ func (e hintingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byte
 		return nil, err
 	}
 
-	advised, err := json.Marshal(messageWithHint(event))
+	hinted, err := json.Marshal(messageWithHint(event))
 	if err != nil {
 		return nil, err
 	}
 
 	patched, err := e.PatchWithEventNamespaceWithContext(context.Background(), event,
-		bytes.Replace(patch, message, advised, 1))
+		bytes.Replace(patch, message, hinted, 1))
 	if err == nil {
 		patched.Message = event.Message
 	}

@@ -110,8 +110,8 @@ func (b *builder) run(ctx context.Context) error {
 	}
 
 	var running sync.WaitGroup
-	for _, l := range b.controllers {
-		running.Go(func() { l.run(ctx) })
+	for _, c := range b.controllers {
+		running.Go(func() { c.run(ctx) })
 	}
 
 	b.cfg.Informers.Start(ctx.Done())

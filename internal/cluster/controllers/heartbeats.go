@@ -38,19 +38,19 @@ type heartbeatGetter struct {
 
 // Get returns the Lease with a synthetic renewal time that is derived from the number of renewals.
 func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
-	var ordered coordinationv1.Lease
+	var synthetic coordinationv1.Lease
 	lease, err := g.LeaseNamespaceLister.Get(name)
 	if err == nil { // a missing Lease can count as overdue too
-		ordered = *lease
+		synthetic = *lease
 	}
 
-	count := g.renewals.observe(name, ordered.ResourceVersion)
+	count := g.renewals.observe(name, synthetic.ResourceVersion)
 	if count == 0 {
 		return lease, err
 	}
 
-	ordered.Spec.RenewTime = &metav1.MicroTime{Time: time.UnixMicro(count)}
-	return &ordered, nil
+	synthetic.Spec.RenewTime = &metav1.MicroTime{Time: time.UnixMicro(count)}
+	return &synthetic, nil
 }
 
 // renewalCounter counts the Lease renewals of each Node.

@@ -148,8 +148,8 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 		return pods, err
 	}
 
-	controlled, controlledErr := evictable(allow{emptyDir: true})
-	stateless, statelessErr := evictable(allow{unmanaged: true})
+	withController, controlledErr := evictable(allow{emptyDir: true})
+	withoutEmptyDir, statelessErr := evictable(allow{unmanaged: true})
 	onNode, listErr := a.listPodsOnNode(helper.Ctx, opts.Node)
 	if err := cmp.Or(controlledErr, statelessErr, listErr); err != nil {
 		return nil, err
@@ -171,10 +171,10 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 		}
 
 		checked = append(checked, p)
-		if !isIn(controlled) {
+		if !isIn(withController) {
 			lost = append(lost, "a pod with no controller: "+name)
 		}
-		if !isIn(stateless) {
+		if !isIn(withoutEmptyDir) {
 			lost = append(lost, "a pod with emptyDir volumes: "+name)
 		}
 	}

@@ -82,7 +82,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 	var causes []string
 	var unchecked string
-	missing := p.method == http.MethodHead // stays true if the image really does not exist
+	missingEverywhere := p.method == http.MethodHead // stays true if the image really does not exist
 	for _, h := range append(settings.hosts, settings.server) {
 		if !h.hasCapability("pull") || (digest == "" && !h.hasCapability("resolve")) {
 			continue
@@ -98,13 +98,13 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 		if cause, status := describeError(err); cause != "" {
 			causes = append(causes, fmt.Sprintf("%.400s", urlQueryPattern.ReplaceAllString(cause, "")))
-			missing = missing && status == http.StatusNotFound
+			missingEverywhere = missingEverywhere && status == http.StatusNotFound
 		} else if u, err := p.requestURL(h); err == nil {
 			unchecked += "; " + u.Host + " was not checked, because minato cannot log in there"
 		}
 	}
 
-	if missing || len(causes) == 0 {
+	if missingEverywhere || len(causes) == 0 {
 		return message + unchecked
 	}
 	return action + ": " + strings.Join(causes, "; ") + unchecked

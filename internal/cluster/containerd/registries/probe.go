@@ -75,7 +75,7 @@ func (p probe) send(ctx context.Context, h host) error {
 	roots.AppendCertsFromPEM(h.caPEM)
 
 	// containerd requires neither TLS nor a valid certificate from a registry on localhost.
-	local := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
+	isLocalhost := h.url == "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
 	direct := &http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
 		DisableKeepAlives:   true,
@@ -83,7 +83,7 @@ func (p probe) send(ctx context.Context, h host) error {
 		TLSClientConfig: &tls.Config{
 			RootCAs:            roots,
 			Certificates:       h.certificates,
-			InsecureSkipVerify: local || (h.SkipVerify != nil && *h.SkipVerify),
+			InsecureSkipVerify: isLocalhost || (h.SkipVerify != nil && *h.SkipVerify),
 		},
 	}
 
@@ -95,7 +95,7 @@ func (p probe) send(ctx context.Context, h host) error {
 	client := &http.Client{Transport: inner}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(acceptedMediaTypes)}}}
 	response, err := client.Do(request.Clone(ctx))
-	if local && (errors.Is(err, http.ErrSchemeMismatch) || (err != nil && u.Port() == "")) {
+	if isLocalhost && (errors.Is(err, http.ErrSchemeMismatch) || (err != nil && u.Port() == "")) {
 		u.Scheme = "http"
 		response, err = client.Do(request.Clone(ctx))
 	}
@@ -131,11 +131,11 @@ func (p probe) authorize(
 		return nil, err
 	}
 
-	toRealm := headerTransport{next: inner.next}
+	tokenTransport := headerTransport{next: inner.next}
 	if !inner.isSameServer(refusal.Request.URL) { // never send credentials to a redirect target
 		p.login = authn.Basic{}
 	} else if realm, err := url.Parse(challenge.Parameters["realm"]); err == nil {
-		toRealm = headerTransport{next: inner.next, header: inner.header, server: realm}
+		tokenTransport = headerTransport{next: inner.next, header: inner.header, server: realm}
 	}
 
 	// Do not use transport.FromToken: it would send the credentials over plain HTTP too, and would answer challenges from
@@ -143,7 +143,7 @@ func (p probe) authorize(
 	credentials := &http.Request{Header: http.Header{}}
 	if strings.EqualFold(challenge.Scheme, "bearer") {
 		scope := cmp.Or(challenge.Parameters["scope"], "repository:"+p.repository+":pull")
-		token, err := transport.Exchange(ctx, server, &p.login, toRealm, []string{scope}, challenge)
+		token, err := transport.Exchange(ctx, server, &p.login, tokenTransport, []string{scope}, challenge)
 		if err != nil {
 			return nil, err
 		}
