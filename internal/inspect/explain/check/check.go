@@ -38,6 +38,7 @@ func Run(w explain.World, namespace string) Report {
 		reported:            map[facts.ThirdPartyProblem]bool{},
 	}
 
+	// Skip the details that cost an API request or a search per object.
 	c.BulkMode = true
 	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
@@ -70,6 +71,7 @@ func Run(w explain.World, namespace string) Report {
 	if _, canReadSockets := c.Nodes.CanReadSockets(); !canReadSockets && c.report.Services > 0 {
 		c.addUnchecked("whether programs listen at the ports that pods declare")
 	}
+	// An account that sees only some namespaces cannot tell whether this one exists.
 	namespaceMissing := !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace)
 	if namespaceMissing && w.VisibleNamespaces == nil {
 		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))
@@ -115,8 +117,8 @@ func (c *checker) addUnchecked(texts ...string) {
 	}
 }
 
-// sortRank returns the sort key of a finding, lowest first. It orders by severity, and then by how many clients are
-// likely to be affected.
+// sortRank returns the sort key of a finding, lowest first. Broken findings come before all others. Next, it orders by
+// how many clients are likely to be affected: DNS, exposed Services, other kinds of objects, internal Services.
 func (c *checker) sortRank(f Entry) (rank int) {
 	switch s := c.Snapshot.Service(model.ServiceName{Namespace: f.Namespace, Name: f.Name}); {
 	case f.Kind != "Service" || s == nil:

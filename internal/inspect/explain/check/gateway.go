@@ -52,6 +52,7 @@ func (c gatewayCheck) checkGatewayAnnotations(g *model.Gateway) {
 	}
 }
 
+// checkGateway checks a Gateway's class, address, proxies and listeners. It skips another controller's Gateway.
 func (c gatewayCheck) checkGateway(g *model.Gateway) {
 	diagnostics := c.Conditions()
 	c.addUnchecked(c.Assumptions[g.Ref].Unchecked...)
@@ -67,7 +68,8 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 			return
 		}
 	} else if why, advice := diagnostics.DiagnoseMissingAddress(g); why != "" && len(g.Ports) > 0 {
-		c.addFinding(model.AddressMissing, severityOf(diagnostics.IsManaged(g)), g.Ref.Kind, g.Ref.ObjectName, "spec.addresses",
+		c.addFinding(model.AddressMissing, severityOf(diagnostics.IsManaged(g)), g.Ref.Kind,
+			g.Ref.ObjectName, "spec.addresses",
 			"it has no address: "+why, advice...)
 	}
 
@@ -85,6 +87,7 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 	}
 
 	c.checkListeners(g, g.Listeners)
+	// A ListenerSet that the Gateway rejects has no listeners to check, so report the rejection itself.
 	for _, s := range g.ListenerSets {
 		if rejection, ok := cause.FindFalseCondition(s.Conditions, model.Accepted, 0); ok && len(s.Listeners) == 0 {
 			c.addFinding(model.ListenerInvalid, Broken, s.Ref.Kind, s.Ref.ObjectName, "spec.parentRef",
@@ -95,6 +98,7 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 	}
 }
 
+// checkListeners reports the listeners of Gateway g that are invalid, or that their controller reports as faulty.
 func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listener) {
 	diagnostics := c.Conditions()
 	for i, l := range listeners {
@@ -109,10 +113,13 @@ func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listen
 			why, advice := diagnostics.DiagnoseListener(g, l)
 			c.addFinding(model.ListenerInvalid, Broken, owner.Kind, owner.ObjectName, field, why, advice...)
 		case diagnostics.UsesReportedStatus(g):
+			// The listener looks valid to minato. Report the first of these conditions that its controller set to false.
 			for _, conditionType := range []string{model.Accepted, model.ResolvedRefs} {
 				if falseCondition, ok := cause.FindFalseCondition(reported, conditionType, generation); ok {
+					// A listener with unresolved references may still work, if it is Programmed.
 					isBroken := conditionType == model.Accepted || !reported.IsTrue(model.Programmed)
-					reason := fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name, cause.FormatCondition(falseCondition, 0))
+					reason := fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name,
+						cause.FormatCondition(falseCondition, 0))
 					c.addFinding(model.ListenerInvalid, severityOf(isBroken), owner.Kind, owner.ObjectName, field, reason)
 					break
 				}
@@ -121,6 +128,7 @@ func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listen
 	}
 }
 
+// checkRoute checks a route's parents and rules, and the status that controllers wrote for it.
 func (c gatewayCheck) checkRoute(r *model.Route) {
 	diagnostics := c.Conditions()
 	findingsBefore := len(c.report.Findings)
@@ -173,6 +181,7 @@ func (c gatewayCheck) checkCrossNamespaceListeners(r *model.Route) {
 	}
 }
 
+// checkParent reports a route that is not attached to its parent p. field is the path of that parentRef.
 func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field string) {
 	diagnostics := c.Conditions()
 	g := diagnostics.API.Gateway(p.Gateway)
@@ -183,12 +192,14 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 	switch {
 	case cause.IsMeshParent(p):
 		c.addUnchecked(fmt.Sprintf("%s at its parent %s, which is no Gateway", r.Ref, p.Ref))
-	case assumed.Synthesized:
+	case assumed.Synthesized: // the parent was not read, and is only assumed to exist
 		c.addUnchecked(assumed.Unchecked...)
 	case reason == "" || (g != nil && !g.Served && g.Controller != ""):
+		// The route is attached, or its Gateway belongs to another controller.
 	case g != nil && slices.ContainsFunc(g.Listeners, isThirdParty):
 		c.addUnchecked(fmt.Sprintf("%s at %s, whose protocols only its controller knows", r.Ref, p.Ref))
 	default:
+		// If the route's status says Accepted all the same, the finding is only a doubt.
 		accepted := diagnostics.APIOnly && diagnostics.ParentConditions(r, p).IsTrue(model.Accepted)
 		c.addFinding(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
 			"it is not attached: "+reason, advice...)
@@ -229,9 +240,10 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 			c.addUnchecked(fmt.Sprintf("backend %s of %s: %s", route.BackendName(b), r.Ref, unknown))
 		case b.Problem != nil:
 			why, advice := diagnostics.DiagnoseBackend(r.Ref, b)
+			// A backend with weight 0 gets no traffic, so its problem is only a doubt.
 			entry := addFinding(b.Problem.Code, severityOf(b.Weight > 0), backendField, why, advice...)
 			entry.Cause = b.Problem.Cause
-		// In manifests, the Service's own finding is enough.
+		// The Service has no usable endpoint. For manifests, that is reported only once, on the Service.
 		case b.Weight > 0 && c.noBackendReasons[b.Service] != "" && !c.FromManifests:
 			addFinding(model.BackendNotReady, Broken, backendField, fmt.Sprintf("its backend is Service %s, and %s", b.Service,
 				c.noBackendReasons[b.Service]))
@@ -277,12 +289,14 @@ func (c gatewayCheck) checkListenerConflicts(r *model.Route) {
 		}
 	}
 
+	// The route is broken only if no other listener forwards connections to it.
 	for _, conflict := range conflicts {
 		c.addFinding(model.PathTaken, severityOf(!getsTraffic), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs",
 			"it "+conflict.reason, conflict.advice)
 	}
 }
 
+// checkBackendTLSPolicy reports a BackendTLSPolicy that has a problem.
 func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
 	diagnostics := c.Conditions()
 	reason, field, advice := diagnostics.DiagnoseBackendPolicy(p)
@@ -299,7 +313,7 @@ func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
 		reason += ", so it does not turn on TLS for that target"
 	}
 
-	// After a conflict, the older policy protects the backend.
+	// A policy that lost a conflict breaks nothing, because the older policy still configures TLS for the backend.
 	isBroken := managed && !accepted.True && accepted.Reason != "Conflicted"
 	c.addFinding(model.PolicyInvalid, severityOf(isBroken), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
 }

@@ -26,6 +26,7 @@ func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 			}
 		}
 
+		// The codes are separated by commas or white space.
 		codes := strings.FieldsFunc(codeList, func(c rune) bool { return c == ',' || c <= ' ' })
 		return slices.ContainsFunc(codes, func(code string) bool { return strings.EqualFold(code, string(f.Code)) })
 	})

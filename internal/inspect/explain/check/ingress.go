@@ -15,6 +15,7 @@ import (
 // ingressCheck checks Ingresses.
 type ingressCheck struct{ *checker }
 
+// checkIngress checks the annotations, class, backends, paths, authentication and certificates of an Ingress.
 func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	c.reportAnnotationErrors(ingress.Ref(ing.Name), metadataAnnotationsField, ing.Findings)
 	if why, advice, certain := c.Ingresses().DiagnoseUnclaimed(ing); why != "" {
@@ -50,6 +51,7 @@ func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	}
 
 	findings := c.RoutePlan("").Findings(ing.Name)
+	// An Ingress with unsupported access control fails closed, unless another controller may be serving it.
 	if (!c.APIOnly || !ing.TakenOver) && ing.Served && findings.Has(model.Closed) {
 		c.addFinding(model.Closed, Broken, "Ingress", ing.Name, "metadata.annotations",
 			"it asks for protection that minato cannot give, so its requests are refused", findings.Texts()...)
@@ -100,7 +102,8 @@ func (c ingressCheck) mainIngress(i *model.Ingress, b model.IngressBackend) *mod
 func (c ingressCheck) checkLiteralPath(i *model.Ingress, rule model.IngressRule, path model.IngressPath, field string) {
 	ref := model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}
 	finding, _ := cause.DiagnoseLiteralPattern(ref, path.Path, path.Type)
-	if _, likelyNginx := c.Ingresses().IsNginxCompatible(i); finding.Text == "" || !likelyNginx || !i.Served || rule.Alias {
+	if _, likelyNginx := c.Ingresses().IsNginxCompatible(i); finding.Text == "" || !likelyNginx ||
+		!i.Served || rule.Alias {
 		return
 	}
 
@@ -128,6 +131,7 @@ func (c *checker) checkBackendProtocol(
 			pod = &p
 		}
 
+		// Ask only about the backend. Uncertainty about what the proxy sends merely lowers the severity.
 		certainHop := h
 		certainHop.Uncertain = false
 		if d, certain := cause.DiagnoseProtocol(certainHop, s, pod, b.Addr.Port()); certain {
@@ -137,12 +141,14 @@ func (c *checker) checkBackendProtocol(
 	}
 }
 
+// checkIngressBackend reports the first problem of backend b of an Ingress. field is the path of the backend.
 func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBackend, field string) {
 	name := model.ServiceName{Namespace: ing.Name.Namespace, Name: b.Service}
 	problem := route.BackendProblem(c.Snapshot, ing, b)
 	switch {
-	case b.PortName == cause.UseAnnotationPort:
-	case problem.Is(model.BackendMissing) && ing.Canary != nil: // a similar name would only suggest the main Service
+	case b.PortName == cause.UseAnnotationPort: // the AWS controller takes the backend from an annotation
+	case problem.Is(model.BackendMissing) && ing.Canary != nil:
+		// Do not suggest Services with similar names: for a canary, that would only find the main Service.
 		entry := c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name", problem.Text,
 			"create the Service for the pods of the new version, or correct its name")
 		entry.Cause = problem.Cause
@@ -152,7 +158,8 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 			fmt.Sprintf("there is no Service %s", name), advice...)
 		entry.Cause = problem.Cause
 	case problem.Is(model.BackendPortMissing):
-		lenient := *ing // an unknown controller may accept a targetPort, as ingress-nginx does
+		// A third-party controller may accept a targetPort here, as ingress-nginx does. Then it is only a doubt.
+		lenient := *ing
 		lenient.AllowTargetPorts = c.APIOnly && ing.TakenOver
 		certain := route.BackendProblem(c.Snapshot, &lenient, b) != nil
 		entry := c.addFinding(problem.Code, severityOf(certain), "Ingress", ing.Name, field+".port",
@@ -162,8 +169,9 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 	case problem != nil && !c.APIOnly:
 		c.addFinding(problem.Code, Broken, "Ingress", ing.Name, field+".name", problem.Text)
 	case c.noBackendReasons[name] != "" && ing.Canary != nil && ing.Canary.IsInactive():
-		// Flagger scales a canary to zero between releases.
-	case c.noBackendReasons[name] != "" && !c.FromManifests: // in manifests, the Service's own finding is enough
+		// An idle canary needs no endpoints. Flagger scales it to zero between releases.
+	case c.noBackendReasons[name] != "" && !c.FromManifests:
+		// The Service has no usable endpoint. For manifests, that is reported only once, on the Service.
 		c.addFinding(model.BackendNotReady, Broken, "Ingress", ing.Name, field+".name",
 			fmt.Sprintf("its backend is Service %s, and %s", name, c.noBackendReasons[name]))
 	case ing.Served:
@@ -172,15 +180,18 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 		const managed = true
 		c.checkBackendPolicies(ref, field+".name", name, port, managed)
 
+		// The protocol that the proxy sends is known only if the annotations are read as ingress-nginx reads them.
 		main := c.mainIngress(ing, b)
-		if _, likelyNginx := c.Ingresses().IsNginxCompatible(main); likelyNginx && !main.Passthrough && len(main.Findings) == 0 {
+		if _, likelyNginx := c.Ingresses().IsNginxCompatible(main); likelyNginx && !main.Passthrough &&
+			len(main.Findings) == 0 {
 			hop := c.Ingresses().BackendHop(main, main.Policy().Upstream)
 			c.checkBackendProtocol(ref, field+".port", hop, c.Snapshot.Service(name), port)
 		}
 	}
 }
 
-// addIngressNotes adds a note for each part of an Ingress that has no effect.
+// addIngressNotes adds a note for each part of an Ingress that has no effect. If the cluster is seen only through its
+// API, another controller may serve the Ingress, so it keeps only the notes that apply there too.
 func (c ingressCheck) addIngressNotes(i *model.Ingress, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {

@@ -19,6 +19,7 @@ func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o pol
 		return
 	}
 
+	// A policy that minato does not evaluate may allow the connection, so the outage is only listed as unchecked.
 	other, hasUnevaluated := c.policies.FindUnevaluatedPolicy(object.Namespace)
 	if hasUnevaluated && o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		c.addUnchecked(fmt.Sprintf("%s: %s: %s may allow it", object, o.Text, other))
@@ -89,6 +90,7 @@ func (c *checker) checkNetworkPolicies(namespace string) {
 	if namespace == "" && c.VisibleNamespaces != nil {
 		namespaces = c.VisibleNamespaces
 	} else if namespace == "" {
+		// Check every namespace that has a policy.
 		used := map[string]bool{}
 		for _, p := range c.Pods.NetworkPolicies("") {
 			used[p.Namespace] = true
@@ -102,6 +104,7 @@ func (c *checker) checkNetworkPolicies(namespace string) {
 
 	for _, namespace := range namespaces {
 		for _, m := range c.policies.Misconfigurations(namespace) {
+			// A mistake without a code is something that could not be checked. reportPolicyOutage skips it.
 			if m.Code == "" {
 				c.addUnchecked(m.Text)
 			}

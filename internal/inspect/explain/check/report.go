@@ -146,6 +146,7 @@ func (r *Report) Merge(other Report, root string) {
 	r.Findings = mergeEntries(r.Findings, other.Findings, roots)
 	r.Notes = mergeEntries(r.Notes, other.Notes, roots)
 	r.Ignored = mergeEntries(r.Ignored, other.Ignored, roots)
+	// "broken" sorts before "doubtful".
 	slices.SortStableFunc(r.Findings, func(a, b Entry) int { return cmp.Compare(a.Severity, b.Severity) })
 
 	listed := map[Call]bool{}
@@ -206,7 +207,8 @@ func (r Report) ExitCode(strict bool) int {
 	return 0
 }
 
-// Count returns the number of objects whose worst finding has the given severity.
+// Count returns the number of objects whose worst finding has the given severity. It relies on Findings being sorted
+// worst first. An object in different roots counts once for each.
 func (r Report) Count(severity Severity) (n int) {
 	type objectKey struct{ kind, namespace, name, root string }
 	seen := map[objectKey]bool{}

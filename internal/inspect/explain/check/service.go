@@ -27,9 +27,11 @@ func newServiceCheck(base *checker) *serviceCheck {
 	return c
 }
 
+// checkService checks the annotations, address conflicts, endpoints, ports and load balancer of a Service.
 func (c *serviceCheck) checkService(s *model.Service) {
 	c.reportAnnotationErrors(explain.ServiceRef(s.Name), metadataAnnotationsField, s.Findings)
-	if s.GatewayUID != "" { // its Gateway gets the other findings
+	// The Service belongs to a Gateway, and the check of that Gateway covers everything but the announcement.
+	if s.GatewayUID != "" {
 		hasNoTargets := len(s.Shares) == 0 && len(slices.Collect(s.AllBackends())) == 0
 		if len(s.LoadBalancerAddrs) > 0 && !c.FromManifests && !hasNoTargets {
 			c.checkLoadBalancer(s)
@@ -66,6 +68,7 @@ func (c *serviceCheck) checkService(s *model.Service) {
 // checkExternalName checks an ExternalName Service. It checks only targets inside the cluster, so that Run sends no DNS
 // queries.
 func (c *serviceCheck) checkExternalName(s *model.Service) {
+	// A target like NAME, NAME.NAMESPACE or NAME.NAMESPACE.svc probably means a Service, but lacks the domain.
 	target := strings.TrimSuffix(s.ExternalName, ".")
 	labels := strings.Split(strings.TrimSuffix(target, ".svc"), ".")
 	intended := model.ServiceName{Namespace: s.Name.Namespace, Name: labels[0]}
@@ -90,7 +93,8 @@ func (c *serviceCheck) checkExternalName(s *model.Service) {
 	}
 }
 
-// checkHasBackends reports whether a Service has a usable endpoint for any port, and adds a finding if it has none.
+// checkHasBackends reports whether a Service has a usable endpoint for any port. If not, it adds a finding, and records
+// the reason in noBackendReasons for the Ingresses and routes that use the Service.
 func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 	hasEndpoints := false
 	for b := range s.AllBackends() {
@@ -118,6 +122,7 @@ func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 		field = "spec.ports[0].targetPort"
 	}
 
+	// DiagnoseNoBackends writes its advice into result.
 	c.DiagnoseNoBackends(s, frontend, c.ServiceEndpoints(s, &result), &result)
 	c.noBackendReasons[s.Name] = reason
 	advice := append(result.Advice, s.Findings.Texts()...)
@@ -147,8 +152,8 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 	field := fmt.Sprintf("spec.ports[%d].targetPort", index)
 	_, canReadSockets := c.Nodes.CanReadSockets()
 	switch {
-	// clients may use other ports than these
 	case s.Headless && (!ready || len(portCheck.SuspectPods) > 0) && canReadSockets:
+		// Clients of a headless Service connect to the pods directly, and may use ports that it does not list.
 	case !ready:
 		var r explain.Result
 		f := &model.Frontend{PortName: p.Name, Protocol: p.Protocol}
@@ -165,6 +170,7 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 	}
 }
 
+// checkLoadBalancer reports a LoadBalancer Service that has no address, or an address that clients cannot reach.
 func (c *serviceCheck) checkLoadBalancer(s *model.Service) {
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
 		why, advice := c.LoadBalancers().DiagnosePending(s)
@@ -210,6 +216,7 @@ func (c *serviceCheck) checkBGPAddress(s *model.Service, a *announce.Announcemen
 		c.addFinding(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", why, advice...)
 	}
 
+	// An address that is also meant for the LAN may still work through BGP, so a failure there is only a doubt.
 	if !a.UsesLayer2() {
 		return
 	}

@@ -23,6 +23,7 @@ func (c *checker) checkTraefikRoutes(namespace string) {
 		if namespace != "" && r.Ref.Namespace != namespace {
 			continue
 		}
+		// An object has one entry for each of its routes. Count it, and report it, only at the first.
 		if r.Index == 0 {
 			c.report.Routes++
 		}
@@ -42,8 +43,9 @@ func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 	for _, b := range r.Backends {
 		port, _ := c.Traefik().BackendPort(r, b)
 		switch {
+		// The port is unknown, or the backend gets no traffic.
 		case port == nil || b.Share == 0:
-		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // in manifests, the Service's own finding is enough
+		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // for manifests, only the Service is reported
 			finding := model.BackendNotReady.Findingf("its backend is Service %s, and %s", b.Service,
 				c.noBackendReasons[b.Service])
 			c.addProblemOnce(facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name", Finding: finding}, Broken)
@@ -90,6 +92,7 @@ func (c *checker) checkThirdPartyPolicies(namespace string) {
 		for _, p := range c.ThirdParty.Policies[policyNamespace] {
 			switch {
 			case !inScope(p.Ref()):
+			// `minato up` enforces only NetworkPolicies.
 			case c.IsInstance:
 				c.addProblemOnce(facts.ThirdPartyProblem{Object: p.Ref(), Finding: policy.NotEnforcedFinding(p)}, Note)
 			case len(p.UnsupportedRules) > 0:
