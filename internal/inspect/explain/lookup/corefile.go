@@ -66,10 +66,12 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 	switch {
 	case answer.AnsweredBy == "acl" && (name == record.Name || l.ServiceByFQDN(name) != nil):
 		l.result.FailLookup(model.NameOverridden, "an acl in the Corefile keeps this client from asking for %s", name)
+	// A directive such as hosts or template hides a Service.
 	case answer.AnsweredBy != "" && l.ServiceByFQDN(name) != nil:
 		l.result.FailLookup(model.NameOverridden, "the Corefile answers for %s before it looks at Services: %s", name,
 			record.Steps[len(record.Steps)-1].Answer)
 		l.result.Advise("hosts and template pass other names on only with `fallthrough`, and the block needs `kubernetes`")
+	// Otherwise the Corefile is blamed only for an external name, exactly as the client wrote it.
 	case name != record.Name || !l.isExternalName(name):
 		return false
 	case (answer.RewrittenName != "" && !answer.NeedsUpstream) || answer.AnsweredBy != "":
@@ -87,8 +89,10 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 // stopIfUpstreamUnavailable finishes the lookup if only upstream servers that explain cannot query know the answer for
 // name. It reports whether it did.
 func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) bool {
+	// Skip names that the client probably did not mean to resolve outside the cluster.
 	meantAsExternal := (answer.CNAME != "" && strings.Contains(name, ".")) ||
 		(l.isExternalName(l.result.Lookup.Name) && answer.CNAME == "")
+	// A stub domain has its own upstream servers. Looking up "invalid" reveals the default ones, for comparison.
 	inStubDomain := l.APIOnly && len(answer.Upstreams) > 0 &&
 		!slices.Equal(answer.Upstreams, l.queryClusterDNS("invalid").Upstreams)
 	if !meantAsExternal || (!l.skipsUpstream() && !inStubDomain) {
@@ -101,7 +105,7 @@ func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) b
 		return false
 	}
 
-	// POD.SERVICE only looks like an external name.
+	// The name may be POD.SERVICE, which only looks like an external name. If so, explain why the pod has no record.
 	localSuffix := "." + l.from.Namespace + ".svc." + l.domain
 	_, service, _ := strings.Cut(name, ".")
 	isBelowService := answer.CNAME == "" && l.ServiceByFQDN(service+localSuffix) != nil

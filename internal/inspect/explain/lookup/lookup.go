@@ -74,6 +74,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		return addr, nil
 	}
 
+	// The name may be in an additional domain of the cluster. Use that domain for the diagnosis and the suggestions.
 	if domain := l.Zone.MatchDomain(record.Name); domain != l.domain {
 		answer := l.queryClusterDNS(record.Name)
 		answeredByCluster := !answer.NeedsUpstream && answer.AnsweredBy == "" && answer.RewrittenName == ""
@@ -86,12 +87,14 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 }
 
 // searchClusterDNS queries the cluster's DNS for each name of the search path, until one has an address or fails for
-// good. Its results are those of Resolve.
+// good. It returns the address, or the headless Service with that name. If it returns neither, the verdict is set, or
+// else hiddenNamespaceErr.
 func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *model.Service) {
 	record := l.result.Lookup
 	for _, name := range res.candidateNames(l.to.Name) {
 		answer := l.queryClusterDNS(name)
 		var err error
+		// The cluster's DNS would forward this name, so ask the upstream servers.
 		if answer.NeedsUpstream {
 			upstreamName := cmp.Or(answer.CNAME, answer.RewrittenName, name)
 			if l.stopIfUpstreamUnavailable(upstreamName, answer) {
@@ -125,9 +128,11 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 			return record.Chosen, nil
 		}
 
+		// This name has no address. Try the next one, unless this is the external name itself or an alias of one.
 		if !answer.NeedsUpstream || (answer.CNAME == "" && name != record.Name) {
 			continue
 		}
+		// The host of an Ingress may have no DNS record yet. Assume that it points to the Ingress proxy.
 		if addr := l.ingressAddr(cmp.Or(answer.CNAME, name)); addr.IsValid() {
 			return addr, nil
 		}
@@ -197,6 +202,7 @@ func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) s
 		return prefix + "no address from the upstream servers"
 	}
 
+	// The cluster's DNS itself has no address for the name.
 	code := "NXDOMAIN"
 	if answer.Exists {
 		code = "no address (NODATA)"
@@ -215,6 +221,7 @@ func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) s
 
 // failExternalName fails the lookup at an ExternalName Service whose external target cname has no address.
 func (l *lookup) failExternalName(cname string, err error) {
+	// A target like NAME or NAME.NAMESPACE may be meant as a Service; see the advice below.
 	labels := strings.Split(cname, ".")
 	namespace := l.from.Namespace
 	if len(labels) == 2 {
@@ -237,7 +244,8 @@ func (l *lookup) failExternalName(cname string, err error) {
 
 	clusterService := l.Snapshot.Service(model.ServiceName{Namespace: namespace, Name: labels[0]})
 	if clusterService != nil && len(labels) <= 2 {
-		l.result.Advise("if Service %s is meant, its full name is %s", clusterService.Name, l.ServiceFQDN(clusterService.Name))
+		l.result.Advise("if Service %s is meant, its full name is %s", clusterService.Name,
+			l.ServiceFQDN(clusterService.Name))
 		return
 	}
 	l.result.Advise("set externalName to the full name of an existing machine")
@@ -248,6 +256,7 @@ func (l *lookup) failExternalName(cname string, err error) {
 func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 	record := l.result.Lookup
 	for _, name := range res.candidateNames(l.to.Name) {
+		// Servers outside the cluster know neither single labels nor the cluster's own names.
 		if !strings.Contains(name, ".") || strings.HasSuffix("."+name, "."+l.Zone.Domain) || name == model.HostDNSName {
 			continue
 		}
@@ -270,6 +279,7 @@ func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 		return netip.Addr{}
 	}
 
+	// The name does not resolve. If that yields no advice for a URL from the LAN, look for similar Ingress hosts.
 	l.failWithoutClusterDNS(res)
 	if l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.result.Advice) == 0 {
 		l.failUnknownHost()
@@ -305,6 +315,7 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 		l.result.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there",
 			s.Name.Namespace, s.Name.Name,
 			l.from.FlagValue())
+	// The name has the form of a Service's name, although no such Service was found.
 	case strings.Contains(l.to.Name+".", ".svc."):
 		l.result.Code = model.DNSUnused
 	case l.skipsUpstream():
@@ -389,6 +400,7 @@ func (l *lookup) failUnknownHost() {
 	}
 
 	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
+	// The cluster has routes too, so replace the reason with one that mentions them.
 	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
 		l.result.FailLookup(model.RouteMissing,
 			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it", l.to.Name)
@@ -415,6 +427,7 @@ func (l *lookup) classAddr(class string) netip.Addr {
 		}
 	}
 
+	// Otherwise take the address from the status of any served Ingress of the class.
 	for i := range l.Snapshot.Ingresses() {
 		// An explicitly published address may be outside the cluster.
 		published := i.TakenOverConfig != nil && len(i.TakenOverConfig.Flags.PublishAddresses) > 0

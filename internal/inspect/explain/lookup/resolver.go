@@ -49,6 +49,7 @@ func UsesClusterDNS(w *explain.World, o explain.Origin) bool {
 func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 	pod := o.Pod
 	if pod == nil {
+		// "Any pod" has the default DNS settings.
 		pod = &model.Pod{DNSPolicy: "ClusterFirst"}
 		if o.Kind != explain.FromPod {
 			return resolver{}
@@ -64,6 +65,7 @@ func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 			reason: "dnsPolicy None: dnsConfig alone counts",
 			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers",
 		}
+		// The pod uses the cluster's DNS only if dnsConfig lists its address.
 		if s := w.Snapshot.Service(w.DNSService); s != nil {
 			r.usesClusterDNS = slices.ContainsFunc(pod.Nameservers, func(text string) bool {
 				a, _ := netip.ParseAddr(text)

@@ -30,6 +30,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 		sg.hiddenNamespaceErr = explain.HiddenNamespaceError(namespace)
 		return nil
 	}
+	// Searching for similar names is expensive, so a bulk check has a budget for it.
 	if sg.BulkMode && !sg.reserveSearchBudget(namespace) {
 		sg.result.FailLookup(model.NameMissing, "%s does not resolve", sg.result.Lookup.Name)
 		return nil
@@ -59,6 +60,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 	sg.result.Object = explain.ServiceRef(diagnosis.MissingService)
 	sg.result.Advice = append(sg.result.Advice, diagnosis.Advice...)
 
+	// No similar Service was found. The client may have used the name of a pod.
 	host, _, _ := strings.Cut(intended, ".")
 	if len(sg.result.Advice) == 0 && sg.Pods != nil {
 		if p, ok := sg.Pods.Pod(sg.to.Namespace, host); ok {
@@ -67,6 +69,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 		}
 	}
 
+	// Nothing specific was found, so give general advice, and name the Services that do exist.
 	if len(sg.result.Advice) == 0 {
 		sg.result.Advise("%sfrom another namespace, use SERVICE.NAMESPACE",
 			sg.KubectlAdvice("`kubectl get services -A` lists all Services; "))
@@ -109,7 +112,8 @@ func (sg suggester) reserveSearchBudget(namespace string) bool {
 	return true
 }
 
-// suggestServices suggests existing Services in a namespace in place of the missing one that the client named.
+// suggestServices suggests existing Services in a namespace in place of the missing one that the client named. If a
+// similar one has the requested port, it also changes the code from NameMissing to NameMistaken.
 func (sg suggester) suggestServices(namespace, intended string) {
 	intended, _, _ = strings.Cut(intended, ".")
 	var names, similar []string
@@ -117,6 +121,7 @@ func (sg suggester) suggestServices(namespace, intended string) {
 		name := s.Name.Name
 		names = append(names, name)
 		hasPort := explain.ParsePort(sg.to.Port) != 0 && sg.hasRequestedPort(s)
+		// Suggest names that contain the words of the intended one. The reverse counts only with a matching port.
 		if name != intended && (typo.ContainsWords(name, intended) || (hasPort && typo.ContainsWords(intended, name))) {
 			similar = append(similar, name)
 			if hasPort && sg.result.Code == model.NameMissing {
@@ -184,10 +189,12 @@ func (sg suggester) intendedName(steps []explain.LookupStep) string {
 		return requested
 	}
 	lastLabelAsService := model.ServiceName{Namespace: sg.from.Namespace, Name: labels[len(labels)-1]}
+	// For HOST.SERVICE, the first name tried is the one in the origin's namespace.
 	if len(labels) > 1 && sg.Snapshot.Service(lastLabelAsService) != nil {
 		return names[0]
 	}
 
+	// The user may have left out the domain, or also .svc.
 	for _, suffix := range []string{"", "." + sg.domain, ".svc." + sg.domain} {
 		if name := requested + suffix; slices.Contains(names, name) && sg.isServiceName(name) {
 			return name
@@ -241,6 +248,7 @@ func (sg suggester) explainCommonMistake() bool {
 		return false
 	}
 
+	// Report the mistake only if the corrected name exists. Otherwise that name may still refer to a pod.
 	corrected := short + svcSuffix
 	if sg.ServiceByFQDN(corrected) == nil && len(sg.queryClusterDNS(corrected).Addrs) == 0 {
 		return sg.IsNamespaceVisible(sg.NamespaceFromFQDN(corrected)) && sg.explainPodName(corrected)
@@ -256,6 +264,7 @@ func (sg suggester) explainCommonMistake() bool {
 func (sg suggester) explainPodName(name string) bool {
 	short, _ := strings.CutSuffix(name, ".svc."+sg.domain)
 	labels := strings.Split(short, ".")
+	// The name must be HOST.NAMESPACE or HOST.SERVICE.NAMESPACE.
 	if sg.Pods == nil || short == name || len(labels) < 2 || len(labels) > 3 {
 		return false
 	}
@@ -268,6 +277,7 @@ func (sg suggester) explainPodName(name string) bool {
 	pods := sg.Pods.PodsInNamespace(namespace)
 	sg.ChargeSearchBudget(len(pods))
 	for _, p := range pods {
+		// Owner has the form "KIND NAME".
 		_, workload, _ := strings.Cut(p.Owner, " ")
 		switch {
 		case p.Name == host || p.Hostname == host:
@@ -338,6 +348,7 @@ func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels [
 		return false
 	}
 
+	// Suggest a name that does work.
 	if hasDNSName {
 		sg.result.Advise("ask for %s.%s", p.Hostname, sg.ServiceFQDN(s.Name))
 	} else if len(serviceLabels) == 0 {
@@ -350,7 +361,7 @@ func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels [
 	return true
 }
 
-// adviseServices names the Services through which a pod can be reached.
+// adviseServices names the Services through which a pod can be reached. If there is none, it says how to create one.
 func (sg suggester) adviseServices(p model.Pod) {
 	adviceBefore := len(sg.result.Advice)
 	for s := range sg.Snapshot.ServicesInNamespace(p.Namespace) {
