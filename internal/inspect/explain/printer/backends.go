@@ -12,6 +12,7 @@ import (
 
 // printBackends prints the used and the excluded backends, one per line, or grouped by node if there are many.
 func (p printer) printBackends(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
+	// Facts that all backends share get one line of their own, instead of being repeated for each backend.
 	sameSource := haveSameSource(backends)
 	slice := commonSlice(backends, excluded)
 	tooMany := len(backends)+len(excluded) > explain.MaxEndpoints
@@ -67,6 +68,7 @@ func commonSlice(backends []explain.Backend, excluded []explain.ExcludedBackend)
 		name = c.Slice
 	}
 	for i, l := range excluded {
+		// The very first endpoint has nothing to be compared with.
 		if i+len(backends) > 0 && l.Slice != name {
 			return ""
 		}

@@ -36,6 +36,7 @@ func (cp compactPrinter) printSteps() {
 	cp.printDSR(r)
 	backends := r.Backends
 	excluded := r.Excluded
+	// Behind an Ingress or a Gateway, r.Backends are the proxies. The final backends are in r.HTTP.
 	if isProxied(r) {
 		if slices.ContainsFunc(backends, isDelivered) && !r.UsesDSR() {
 			excluded = nil // these are just the proxies on other nodes
@@ -155,6 +156,7 @@ func isDelivered(c explain.Backend) bool { return c.Verdict == explain.Delivered
 
 // printEndpoints prints one line for each group of backends with the same outcome, followed by the excluded backends.
 func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
+	// outcomes keeps the keys of groups in the order of their first appearance.
 	var outcomes []string
 	groups := map[string][]explain.Backend{}
 	for _, c := range backends {
@@ -180,6 +182,7 @@ func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend
 		unused = append(unused, formatExcluded(l, withSlice))
 	}
 
+	// Count the excluded backends by reason if they are many, or if there are several and the connection still arrives.
 	if len(excluded) > maxCompactLines || (len(excluded) > 1 && slices.ContainsFunc(backends, isDelivered)) {
 		groups := groupEndpoints(excluded, func(l explain.ExcludedBackend) (node, detail string, probability float64) {
 			return "", l.Reason, 0
@@ -216,6 +219,7 @@ func summaryVariants(backends []explain.Backend, outcome string) []string {
 
 	var namesWithNodes, names, nodes []string
 	noun := "pod"
+	// The port that all backends share, or 0 if they differ.
 	port := backends[0].Addr.Port()
 	for _, c := range backends {
 		name := explain.ParseObjectName(c.Pod).Name
@@ -243,6 +247,7 @@ func summaryVariants(backends []explain.Backend, outcome string) []string {
 	texts := []string{count + ": " + strings.Join(namesWithNodes, ", "), count + ": " + strings.Join(names, ", ")}
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
+	// An empty node name would sort first, so this tests that all nodes are known.
 	if nodes[0] != "" {
 		texts = append(texts, count+", on "+strings.Join(nodes, ", "), count+", on "+plural.Count(len(nodes), "node"))
 	}
@@ -288,6 +293,7 @@ func (cp compactPrinter) printProbeSummary() {
 	var lines, outcomes []string
 	for remaining := probe.Steps; len(remaining) > 0; {
 		s := remaining[0]
+		// Count the leading steps that have the same kind and outcome as s.
 		runLength := slices.IndexFunc(remaining, func(o explain.ProbeStep) bool {
 			return o.Step != s.Step || formatProbeOutcome(o) != formatProbeOutcome(s)
 		})
@@ -313,6 +319,7 @@ func (cp compactPrinter) printProbeSummary() {
 		remaining = remaining[runLength:]
 	}
 
+	// Print the detailed lines only if something went wrong or was unexpected.
 	differs := func(s explain.ProbeStep) bool { return s.Differs }
 	if mayFail(cp.result) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
 		cp.addLines("probe", append([]string{"from " + probe.From}, lines...))

@@ -28,6 +28,7 @@ func mayFail(r explain.Result) bool { return r.Verdict != explain.Delivered || r
 // complete.
 func newHeader(r explain.Result, l layout.Layout) header {
 	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
+	// For an unknown verdict, do not repeat as cause and fix what the other header lines already say.
 	if unknown := r.Unknown; unknown.Text != "" {
 		h.findOut = unknown.Fix
 		h.calculatedVerdict = r.CalculatedHeadline()
@@ -50,6 +51,7 @@ func newHeader(r explain.Result, l layout.Layout) header {
 		advice = h.dropRepeatedAdvice(advice, l)
 	}
 
+	// If a failure has no fix, the advice takes its place in the header.
 	if mayFail(r) && h.fix == "" && h.findOut == "" {
 		h.advice = advice
 	} else {
@@ -63,6 +65,7 @@ func (h *header) separateCause(r explain.Result) {
 	before, endsWithCause := strings.CutSuffix(h.verdict, ": "+h.cause)
 	switch {
 	case r.Doubt != "" && strings.HasPrefix(h.cause, r.Doubt):
+		// Rebuild the headline with a generic doubt. r is a copy, so the caller's result does not change.
 		r.Doubt = "connections may fail"
 		if r.Probe != nil {
 			r.Doubt = "something seems wrong"
@@ -78,6 +81,7 @@ func (h *header) separateCause(r explain.Result) {
 		h.verdict = strings.Replace(h.verdict, ": "+r.Reason, "", 1)
 	}
 
+	// Only the bare verdict is left, so add where the connection fails.
 	if h.verdict == string(r.Verdict) {
 		h.verdict += failureLocation(r)
 	}
@@ -160,6 +164,7 @@ func (h header) mentions(text string) bool {
 // A text between backticks is one word.
 func normalizedWords(text string) (words []string) {
 	for i, part := range strings.Split(text, "`") {
+		// Odd parts are between backticks.
 		if i%2 == 1 {
 			words = append(words, part)
 			continue

@@ -29,6 +29,7 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	if !l.Verbose {
 		failures = plural.CollapseSimilar(failures)
 		remarks = plural.CollapseSimilar(remarks)
+		// Hiding a single line would save nothing.
 		if len(remarks) > maxRemarks+1 {
 			remarks = append(remarks[:maxRemarks], fmt.Sprint("and ", len(remarks)-maxRemarks, " more; -v lists them"))
 		}
@@ -85,7 +86,8 @@ func formatUnusedExceptions(r check.Report) string {
 func summaryLines(r check.Report) []string {
 	otherCounts := " and " + plural.Count(r.Ingresses, "Ingress")
 	if r.Gateways+r.Routes > 0 {
-		otherCounts = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"), plural.Count(r.Gateways, "Gateway"),
+		otherCounts = fmt.Sprintf(", %s, %s and %s", plural.Count(r.Ingresses, "Ingress"),
+			plural.Count(r.Gateways, "Gateway"),
 			plural.Count(r.Routes, "route"))
 	}
 

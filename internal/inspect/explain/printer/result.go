@@ -34,6 +34,7 @@ func (p printer) printAllSteps(r explain.Result) {
 	}
 
 	p.printGateway(r.Gateway)
+	// Print the route and the final backends. A proxied connection without an HTTP request has only the rule.
 	switch g := r.Gateway; {
 	case r.HTTP != nil:
 		p.printRequest(r.HTTP, g)
