@@ -44,6 +44,7 @@ func (ps parser) parseDestination(q explain.Query) (explain.Destination, error) 
 		return ps.parseGatewayDestination(q, kind, rest)
 	}
 
+	// A URL such as udp://HOST:PORT sets the protocol too.
 	scheme, _, isURL := strings.Cut(strings.ToLower(q.To), "://")
 	protocol := strings.ToLower(q.Protocol)
 	if isURL && (scheme == "tcp" || scheme == "udp" || scheme == "sctp") {
@@ -74,6 +75,7 @@ func (ps parser) parseDestination(q explain.Query) (explain.Destination, error) 
 	case kind == "Service":
 		return dest, parseService(&dest, rest, q.Namespace)
 	case kind == "Ingress":
+		// An Ingress stands for a URL that it serves, so parse that URL instead.
 		name := parseObjectName(rest, q.Namespace)
 		if q.To, err = ps.ingressURL(name); err != nil {
 			return dest, err
@@ -169,6 +171,7 @@ func setPodDestination(d *explain.Destination, p model.Pod, port string) error {
 
 // parseHost parses an address or a name, with or without a port.
 func parseHost(d *explain.Destination, s string) error {
+	// Try the whole text as an address first, because the colons of an IPv6 address would be mistaken for a port.
 	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
 		d.Addr = a.Unmap()
 		return nil

@@ -38,6 +38,7 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 			ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 	}
 
+	// Turn the route into an example of the form gateway/NAME=URL, and parse that instead.
 	example := ps.routeExample(r)
 	if hasIndex {
 		rule, err := strconv.Atoi(index)
@@ -51,7 +52,7 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 		return ps.gatewayDestination(q, target, r)
 	}
 
-	// The route is attached to no listener.
+	// The route is attached to no listener. If its Gateway belongs to another controller, say so.
 	for _, p := range r.Parents {
 		if g := diagnostics.API.Gateway(p.Gateway); g != nil && !g.Served && g.Controller != "" {
 			return dest, explain.InvalidQueryf("%s names %s, and %s", ref, g.Ref, cause.UnmanagedGatewayAdvice(g))
@@ -83,6 +84,7 @@ func (ps parser) gatewayDestination(
 		return dest, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL",
 			q.To)
 	case !hasURL:
+		// Build a URL for the first listener that matches. Without one, use the port with a placeholder host.
 		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
 			portMatches := port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port
 			return portMatches && (q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
@@ -124,6 +126,7 @@ func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 			continue
 		}
 
+		// Use a listener that the route is attached to, preferably a valid one.
 		attached := slices.DeleteFunc(slices.Clone(g.AllListeners()),
 			func(l *model.Listener) bool { return !route.IsAttached(r, l.Ref) })
 		slices.SortStableFunc(attached, func(a, b *model.Listener) int { return model.CompareBool(b.Valid, a.Valid) })

@@ -81,6 +81,7 @@ func (ps parser) originForAddr(addr netip.Addr) explain.Origin {
 		}
 	}
 
+	// An address that is local to a node, but is not the node's own, belongs to one of its pods.
 	origin := explain.Origin{Kind: explain.FromLAN, Addr: addr}
 	for n := range ps.Snapshot.Nodes() {
 		if n.IsLocal(addr) && !addr.IsLoopback() {
@@ -94,6 +95,7 @@ func (ps parser) originForAddr(addr netip.Addr) explain.Origin {
 		return origin
 	}
 
+	// Find out which pod it is: from the pods if they can be read, and else from the endpoints.
 	if ps.Pods != nil {
 		if p, ok := ps.Pods.PodByIP(addr); ok {
 			origin.Name = p.Namespace + "/" + p.Name

@@ -108,6 +108,7 @@ func (ps parser) findPod(kind string, n model.ObjectName) (p model.Pod, err erro
 		}
 	}
 
+	// The user may have forgotten -n, so look for the name in the other namespaces.
 	if !found && ps.FromManifests && ps.Pods != nil {
 		for _, other := range ps.Pods.PodsOnNode(ps.DefaultNode().Name) { // the pods of manifests are all on one node
 			if (kind == "Pod" && other.Name == n.Name) || isOwnedBy(other, kind, n.Name) {
@@ -175,6 +176,7 @@ func (ps parser) ingressURL(n model.IngressName) (string, error) {
 		}
 	}
 
+	// If the rule has no host, use the address of the Ingress, or else a placeholder.
 	if len(ing.Addrs) > 0 {
 		port := map[string]uint16{"http": 80, "https": 443}[u.Scheme]
 		u.Host = cmp.Or(u.Host, netip.AddrPortFrom(ing.Addrs[0], port).String())
@@ -212,6 +214,7 @@ func CandidateNamespaces(q explain.Query) (namespaces []string) {
 		}
 	}
 
+	// A DNS name has its namespace before .svc, or perhaps as its last label. Parsing it needs no objects.
 	ps := parser{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}
 	d, _ := ps.parseDestination(q) // Explain reports the error
 	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
