@@ -23,6 +23,7 @@ import (
 func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	q.Namespace = cmp.Or(q.Namespace, c.Namespace)
 	r, err := trace.Explain(c.World, q)
+	// The query may have failed only because something could not be listed, so mention that.
 	if unread := c.inventory.Pods.ForbiddenResources(); err != nil && len(unread) > 0 {
 		err = fmt.Errorf("%w (this account may not list %s)", err, strings.Join(unread, ", "))
 	}
@@ -33,6 +34,7 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	r.Notes = append(r.Notes, c.implementationNotes(r)...)
 	c.agents.Annotate(&r)
 
+	// NetworkPolicies that could not be read may block the connection, which makes a delivered verdict uncertain.
 	code := model.Unchecked
 	if namespace := c.namespaceWithUnreadPolicies(r); namespace != "" {
 		code = model.UncheckedPolicy
@@ -81,6 +83,7 @@ func (c *Cluster) Check(namespace string) check.Report {
 
 // reportUnread adds to a report everything that could not be read while checking a namespace.
 func (c *Cluster) reportUnread(r *check.Report, namespace string) {
+	// Of the resources that are forbidden cluster-wide, mention only those that matter for this check.
 	isRelevant := func(resource string) bool {
 		if namespace == "" {
 			return inventory.IsGatewayResource(resource) ||
@@ -103,6 +106,7 @@ func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []str
 	clusterWide := slices.DeleteFunc(slices.Clone(c.inventory.ForbiddenResources), func(resource string) bool {
 		return !isRelevant(resource)
 	})
+	// Name the Corefile, which is the reason for reading ConfigMaps.
 	if i := slices.Index(clusterWide, "configmaps"); i >= 0 {
 		clusterWide = slices.Delete(clusterWide, i, i+1)
 		parts = append(parts, "the Corefile (ConfigMap kube-system/coredns)")
@@ -120,6 +124,7 @@ func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []str
 // affectsResult reports whether objects of the given API resource could change result r.
 func affectsResult(resource string, r explain.Result) bool {
 	if inventory.IsGatewayResource(resource) {
+		// Unread routes matter if a Gateway is involved, or if nothing else was found at the destination.
 		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || (r.HTTP == nil && r.Service == ""))
 	}
 	if inventory.IsMetalLBResource(resource) {

@@ -35,6 +35,7 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 	c.Namespace = namespace
 	c.setThirdParty(set.ThirdParty)
 	set.Routes.AddTraefik(c.World.ThirdParty.Routes)
+	// A namespace that is missing from the files may come from a source that was not rendered.
 	c.World.UnreadReason = func(o model.ObjectRef) string {
 		if o.Kind != "Namespace" {
 			return ""
@@ -50,6 +51,7 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 
 // explain runs a query, and adds the file positions of the objects involved.
 func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
+	// The query may use the same variables as the files, so give them the same placeholders.
 	q.To = m.set.Placeholders.Substitute(q.To)
 	q.From = m.set.Placeholders.Substitute(q.From)
 	r, err := m.cluster.Explain(q)
@@ -92,8 +94,8 @@ func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 	return r, nil
 }
 
-// applyUnrenderedSources marks a result as uncertain if objects outside the files could remove its cause. It then
-// replaces the cause, which would blame a selector or a name that may well be correct.
+// applyUnrenderedSources marks a result as uncertain if objects outside the files could remove its cause. Unless the
+// cause is a policy, it also replaces the cause and the fix: they would blame a selector or a name that may be correct.
 func (m *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 	defer r.Finalize()
 
@@ -121,6 +123,7 @@ func (m *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 func (m *manifestCluster) describeMissing(
 	code model.Code, cause model.ObjectRef,
 ) (subject string, reason model.Finding) {
+	// ChangedBy is a bit set of the kinds of objects whose presence could remove the finding.
 	kinds := code.Doc().ChangedBy
 	key := missingObjectKey{kinds, cause}
 	reason, cached := m.missingReasons[key]

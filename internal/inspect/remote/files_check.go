@@ -79,10 +79,11 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 		case entry.Code == model.PortUndeclared && unknownPorts[entry.Namespace+"/"+entry.Name+" "+entry.Field]:
 			partlyChecked[entry.Object()] = true
 		case reason != "" && entry.Code == model.BackendMissing && m.suggestReference(entry) != "":
+			// The backend may exist outside the files, but a similar name in the files suggests a typo.
 			entry.Severity = check.Doubtful
 			entry.Advice = []string{"did you mean " + m.suggestReference(entry) + "?"}
 			r.Findings = append(r.Findings, entry)
-		case reason != "":
+		case reason != "": // something outside the files may remove the cause
 			partlyChecked[entry.Object()] = true
 			if text := subject + ": " + reason; !slices.Contains(r.NotChecked, text) {
 				r.NotChecked = append(r.NotChecked, text)
@@ -95,6 +96,7 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 			if entry.Kind == "Service" {
 				entry.Advice = append(entry.Advice, m.set.PodTemplatePositions(entry.Namespace, entry.Name)...)
 			}
+			// A chart that was rendered without some of its values may be correct in the real cluster.
 			note := cmp.Or(m.set.MissingValuesNote(entry.Object()), m.set.MissingValuesNote(entry.Cause))
 			if note != "" {
 				entry.Severity = check.Doubtful
@@ -124,7 +126,7 @@ func setPosition(entry *check.Entry, p manifest.Position) {
 	}
 }
 
-// addProblems adds the errors of the files to a report.
+// addProblems adds the errors and warnings of the files to a report. It omits the warnings that have no code.
 func (m *manifestCluster) addProblems(r *check.Report) {
 	for _, p := range m.set.Problems {
 		entry := check.Entry{
@@ -215,6 +217,7 @@ func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 			m.externalNameProxyReason(model.ServiceName{Namespace: entry.Namespace, Name: entry.Name})
 	}
 
+	// An object may be missing only from the files. Word the subject according to the kind of that object.
 	what, missingReason := m.describeMissing(entry.Code, entry.Cause)
 	switch kinds := entry.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:

@@ -47,6 +47,7 @@ func (m *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef
 
 // checkMissingClasses reports an Ingress whose class is neither defined in the files nor used by another Ingress.
 func (m *manifestCluster) checkMissingClasses() (findings []check.Entry) {
+	// Check each class once, and skip Ingresses without a class.
 	checked := map[string]bool{"": true}
 	for i := range m.cluster.World.Snapshot.Ingresses() {
 		if checked[i.Class] || !i.TakenOver {

@@ -14,6 +14,7 @@ import (
 // buildClusterWithPools returns the cluster for a set of manifests. If they define address pools, LoadBalancer Services
 // get their addresses from those pools.
 func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, error) {
+	// Adding proxy Services and allocating addresses both change the manifests, so rebuild the cluster after each.
 	c, err := FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
 	if err == nil && set.AddInternalProxyServices(c.World.Snapshot) {
 		c, err = FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
@@ -73,9 +74,9 @@ func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 	}
 }
 
-// withAnnouncedPools returns the snapshot without the pools that have an address which the placeholder node does not
-// announce. A real node may announce it: it has other labels, and the cluster may have peers and advertisements that
-// are not in the files.
+// withAnnouncedPools returns the snapshot without the pools that are not fully announced. The only node is a
+// placeholder, and a real node may well announce their addresses: it has other labels, and the cluster may have peers
+// and advertisements that are not in the files.
 func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
 	unannounced := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {

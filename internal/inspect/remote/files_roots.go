@@ -21,7 +21,10 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	}
 
 	report := check.Report{Findings: []check.Entry{}}
-	mergedOnly := slices.DeleteFunc(slices.Clone(merged), func(s *manifest.Set) bool { return slices.Contains(perRoot, s) })
+	// A set may be in both lists. Build its cluster only once, and run both kinds of checks on it.
+	mergedOnly := slices.DeleteFunc(slices.Clone(merged), func(s *manifest.Set) bool {
+		return slices.Contains(perRoot, s)
+	})
 	for _, set := range slices.Concat(perRoot, mergedOnly) {
 		cluster, err := newManifestCluster(ctx, set, in.Namespace)
 		if err != nil {
@@ -51,7 +54,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 }
 
 // ExplainFiles runs a query against the objects that could be read from manifests. unread lists the errors for the
-// rest.
+// rest. If the files describe alternative clusters, it queries each, and fails if their verdicts differ.
 func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r explain.Result, unread []string,
 	err error) {
 	sets, err := manifest.ReadMerged(in)
@@ -67,6 +70,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 			return r, nil, setErr
 		}
 		result, setErr := cluster.explain(q)
+		// The first set's answer is the fallback, in case no set has a relevant one.
 		if i == 0 {
 			r = result
 			err = setErr
@@ -86,6 +90,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 			results[0].Verdict, roots[0], results[i].Verdict, roots[i])
 	}
 
+	// All alternatives agree. Return an uncertain result if there is one, and else the first.
 	i := max(0, slices.IndexFunc(results, func(a explain.Result) bool { return !a.Certain }))
 	r = results[i]
 	r.Notes = append(r.Notes, "the files have alternatives; this answer is for "+cmp.Or(roots[i], in.Name()))

@@ -115,7 +115,8 @@ func (c *Cluster) setThirdParty(in thirdparty.Input) {
 	})
 }
 
-// isInstance reports whether the cluster is run by `minato up`, whose nodes answer DNS queries themselves.
+// isInstance reports whether the cluster is run by `minato up`. Its nodes answer DNS queries and proxy Ingresses
+// themselves, so the Services for those have no selector.
 func isInstance(s *model.Snapshot) bool {
 	dns := s.Service(model.DNSService)
 	proxySvc := s.Service(model.IngressService)
@@ -170,6 +171,7 @@ func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error)
 		w.IPTables = proxy.Mode == "iptables"
 	}
 
+	// Model the cluster's DNS from its Corefile. Without one, add only the machine's addresses and plain forwarding.
 	if s.DNS != nil {
 		w.Corefile = applyCorefile(s.DNS, table, inv)
 		w.Zone.Options.ExtraDomains = table.View().ExtraDomains()
@@ -203,7 +205,7 @@ func applyCorefile(c *model.DNSConfig, table *dns.Table, inv *inventory.Inventor
 		Domain:    inv.Domain,
 		InPod:     true,
 		Resolvers: defaultForwardRule,
-		// The volumes of the CoreDNS pods are not read.
+		// The volumes of the CoreDNS pods are not read, so assume that every file exists, except the default hosts file.
 		CoreDNSHasFile: func(file string) bool { return file != corefile.DefaultHostsFile },
 	})
 	if err != nil {
