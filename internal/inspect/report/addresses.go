@@ -12,8 +12,8 @@ import (
 	"minato/internal/model"
 )
 
-// MergePlannedAddresses completes rows, the addresses of this node, with all other addresses of the plan. It also adds
-// the nodes that advertise each address by BGP.
+// MergePlannedAddresses takes the rows for this node's addresses, and adds a row for every other address of the plan.
+// In all rows, it also fills in the nodes that advertise the address by BGP.
 func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	listed := map[netip.Addr]bool{}
 	for i, row := range rows {
@@ -27,13 +27,14 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		}
 
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: bgpRouting(a)}
-		// If another load balancer is active, it may announce the addresses that minato does not.
+		// minato is responsible for the address only if no other load balancer is active, which might announce it.
 		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" {
 			row.Needed = a.Reason == 0
 			row.Unadvertised = a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
 		}
 
 		switch {
+		// The plan does not announce the address at all.
 		case a.Reason != 0:
 			row.Reason = a.Reason.String()
 		case !a.UsesLayer2(): // for older clients, which do not read row.BGP
@@ -149,11 +150,13 @@ func CountAllocation(s *model.Snapshot, plan *announce.Plan) (a Allocation) {
 		return a
 	}
 
+	// used is keyed by a Pool with only its name and its family set.
 	used := map[Pool]int64{}
 	for _, announcement := range plan.Announcements() {
 		used[Pool{Name: announcement.Pool, IPv6: announcement.Addr.Is6()}]++
 	}
 
+	// A Service is waiting if minato serves it, and it neither has an address nor requests a specific one.
 	var waiting []*model.Service
 	for svc := range s.Services() {
 		hasNoAddress := len(svc.LoadBalancerAddrs) == 0 && len(svc.LoadBalancer.Addrs) == 0

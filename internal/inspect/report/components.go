@@ -60,6 +60,7 @@ func (o *Overview) Component(name string) *ClusterComponent {
 // AddAddressOutages records unreachable addresses and exhausted pools as outages of the load balancer component.
 func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 	var failed ClusterComponent
+	// An address without an advertisement counts as unreachable too, unless the CNI plugin advertises it.
 	unreachable := slices.DeleteFunc(slices.Clone(addresses), func(a Address) bool {
 		return !a.IsUnreachable() && (!a.Unadvertised || o.AdvertisedByCNI)
 	})

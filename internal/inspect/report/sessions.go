@@ -85,6 +85,7 @@ func SessionWarnings(sessions []status.BGPSession) (warnings []string) {
 
 	for _, peer := range slices.Sorted(maps.Keys(byPeer)) {
 		bad := byPeer[peer]
+		// Describe a session that is down if there is one, and else the first degraded one.
 		firstDown := slices.IndexFunc(bad, func(s status.BGPSession) bool { return !s.Up })
 		worst := bad[max(0, firstDown)]
 		text := fmt.Sprintf("the BGP session of %s with peer %s is %s", worst.Node, peer, sessionProblem(worst))
