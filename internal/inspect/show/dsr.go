@@ -41,6 +41,7 @@ func dsrPorts(a *announce.Announcement, w World) (ports []DSRPort) {
 // writeDSRPorts prints a table of the ports with direct server return. It prints nothing if there are none.
 func writeDSRPorts(w io.Writer, rows []Announcement) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
+	// The header is printed together with the first row, so that an empty table prints nothing.
 	header := "\nDIRECT SERVER RETURN\tSERVICE\tIF IT ENTERS AT\tSHARES\tLEFT OUT\n"
 	for _, a := range rows {
 		for _, p := range a.DSR {

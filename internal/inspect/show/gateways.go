@@ -82,6 +82,7 @@ func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 			for i, r := range l.Rules {
 				rule := newGatewayRule(r)
 				if showAll || usesService(r.Spec, only) {
+					// A TCP or UDP listener forwards all connections to its first route, which is the oldest.
 					if i > 0 && !l.Protocol.IsProxied() {
 						rule.Problem = "an older route has the listener"
 						rule.target = "nothing"

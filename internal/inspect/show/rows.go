@@ -287,6 +287,7 @@ func skipReasonsByNode(skipped []announce.SkippedNode) map[string]string {
 	return reasons
 }
 
+// routeRows builds the view "routes" for the Service only, or for all Services if only is the zero name.
 func routeRows(p *route.Plan, only model.ServiceName) Routes {
 	out := Routes{Hosts: []Host{}, Gateways: gatewayRows(p, only), Backends: []Pool{}}
 	wanted := func(n table.PoolName) bool { return only == model.ServiceName{} || n.Service == only }
@@ -294,6 +295,7 @@ func routeRows(p *route.Plan, only model.ServiceName) Routes {
 		out.Hosts = append(out.Hosts, hostRows(p.ClassView(class), class, wanted)...)
 	}
 
+	// The zero name is wanted only if all Services are shown.
 	if wanted(table.PoolName{}) {
 		out.ClassProblems = p.AllClassProblems()
 	}
@@ -361,6 +363,7 @@ func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (ro
 			host.Routes = append(host.Routes, row)
 		}
 
+		// List a host without routes only if all Services are shown, which is when the zero name is wanted.
 		if len(host.Routes) > 0 || wanted(table.PoolName{}) {
 			rows = append(rows, host)
 		}
