@@ -26,6 +26,7 @@ type findings []checklist.Result
 func (f *findings) add(check string, level checklist.Level, fix string, lines ...string) bool {
 	const maxLines = 10
 	if len(lines) > maxLines {
+		// The capacity limit makes append copy the lines, instead of overwriting the caller's slice.
 		lines = append(lines[:maxLines-1:maxLines-1], fmt.Sprintf("and %d more", len(lines)-maxLines+1))
 	}
 
@@ -171,6 +172,7 @@ func (f *findings) checkCoordination(s Status) {
 		f.addOrOK("heartbeats", "all are received, among "+plural.Count(len(senders), "agent"), checklist.Warn,
 			fmt.Sprintf("check the nodes, that UDP port %d is open between them, and that all agents have the same key",
 				model.HeartbeatPort), heartbeatWarnings(s.Pods)...)
+	// The cluster is small enough for heartbeats, but no agent sends them.
 	case agents > 1 && agents <= model.MaxHeartbeatNodes:
 		f.add("heartbeats", checklist.Warn,
 			"with up to 100 nodes, create the Secret minato-heartbeat; see docs/guides/loadbalancer.md",
@@ -303,6 +305,7 @@ func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
 
 	f.add("kernel", checklist.Warn, "", prefixLines("cannot be checked on ", failed.lines())...)
 
+	// Report the other checks only for the nodes that answered.
 	checked := len(nodes)
 	for _, names := range failed {
 		checked -= len(names)

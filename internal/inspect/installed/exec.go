@@ -27,6 +27,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 	host, _, _ := strings.Cut(address, ":")
 	container, rest, _ := strings.Cut(host, ".")
 	namespace, name, _ := strings.Cut(rest, ".")
+	// If pods/exec was already denied in this namespace, do not try again for every pod.
 	if err, ok := c.execDenied.Load(namespace); ok {
 		return nil, err.(error)
 	}

@@ -50,6 +50,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		return AgentNotes{uncheckedReason: err.Error()}
 	}
 
+	// If the default IngressClass has its own pods, they are the Ingress proxies.
 	isDefaultIngress := func(p Pod) bool { return p.Workload == WorkloadIngress && p.Class == "minato" }
 	if i := slices.IndexFunc(pods, isDefaultIngress); i >= 0 {
 		w.ProxyService = model.ServiceName{
@@ -79,6 +80,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		reader.nodes[n.name] = n
 	}
 
+	// Adopt the agent's view of which nodes are alive.
 	if agentReport.SendsHeartbeats {
 		peers := report.PeersFromHeartbeats(agentReport.Heartbeats)
 		deadNodes := model.DeadNodes(agent.Node, peers)
@@ -118,6 +120,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	if err != nil {
 		return notes
 	}
+	// If kube-proxy has rules too, the agent's proxy settings may not be the ones that apply.
 	if len(machine.KubeProxyRules) > 0 {
 		notes.notes = append(notes.notes, fmt.Sprintf("kube-proxy has rules on %s too; if they see a connection first, they "+
 			"translate it, and minato does not count it", agent.Node))

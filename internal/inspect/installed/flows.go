@@ -61,7 +61,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	}
 
 	errs := make([]error, len(nodes))
-	nodeDone := make([]chan struct{}, len(nodes)) // without --watch, the nodes print in order
+	nodeDone := make([]chan struct{}, len(nodes)) // closed when a node has finished printing
 	for i := range nodeDone {
 		nodeDone[i] = make(chan struct{})
 	}
@@ -69,6 +69,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	forEachParallel(len(nodes), func(i int) {
 		defer close(nodeDone[i])
 		body, clients, err := l.openNode(ctx, nodes[i])
+		// Without --watch, the nodes are queried in parallel but print in order.
 		if !q.Watch && i > 0 {
 			<-nodeDone[i-1]
 		}
@@ -78,6 +79,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 		}
 		errs[i] = err
 
+		// A watch ends only if the node fails, so tell the user at once. The other nodes continue.
 		if q.Watch && ctx.Err() == nil && !isNotFound(err) {
 			l.withOutput(func() error {
 				lost(incompleteError(nodes[i:i+1], errs[i:i+1]))
@@ -98,6 +100,7 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 	}
 
 	anySucceeded := slices.Contains(errs, nil)
+	// If no node has answered with a list, a "not found" from any of them is the most useful error.
 	if i := slices.IndexFunc(errs, isNotFound); i >= 0 && !anySucceeded {
 		return errs[i]
 	}
@@ -131,6 +134,7 @@ func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, cl
 	list, err := l.api.CoreV1().Pods(metav1.NamespaceAll).List(ctx,
 		metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.name, ResourceVersion: "0"})
 	if err != nil {
+		// The flows are still useful without pod names.
 		return body, clients, nil
 	}
 

@@ -120,8 +120,9 @@ func (p Pod) String() string { return "pod " + p.Namespace + "/" + p.Name }
 // ErrNotInstalled means that the cluster has no pod of minato.
 var ErrNotInstalled = errors.New("minato is not installed in this cluster")
 
-// findPods lists minato's pods: agents first, then by node, newest first. If node is not empty, it returns only the
-// pods on that node. forbidden lists the namespaces in which the account may not list pods.
+// findPods lists minato's pods, sorted by workload (agents first), class and node, and then newest first. If node is
+// not empty, it returns only the pods on that node. forbidden lists the namespaces in which the account may not list
+// pods.
 //
 // Anyone who can create pods can give them minato's labels, so only the default namespaces and the one that the user
 // names are trusted. If those have no agent, a single other namespace with hostNetwork agents is accepted too.
@@ -225,6 +226,7 @@ func convertPod(pod *corev1.Pod) (Pod, bool) {
 		servesDNS:        pod.Labels[model.DNSLabel] == model.DNSLabelValue,
 	}
 
+	// Replace "Pending" with a more specific reason: first from the scheduler, then from the container's state.
 	for _, c := range pod.Status.Conditions {
 		p.Ready = p.Ready || (c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue)
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {

@@ -49,6 +49,7 @@ func (c *Cluster) sendRequest(
 		watch:     params.Has("watch"),
 		idleTimer: time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no answer within %s", timeout)) }),
 	}
+	// Here the timer limits the wait for the response. Later, Read restarts it unless the request is a watch.
 	defer body.idleTimer.Stop()
 
 	request := (&http.Request{
@@ -69,6 +70,7 @@ func (c *Cluster) sendRequest(
 	}
 	defer body.Close()
 
+	// The body of any other response is the error message.
 	text, _ := io.ReadAll(io.LimitReader(body, 64<<10))
 	if response.StatusCode == http.StatusNotFound {
 		return nil, notFoundError(strings.TrimSpace(string(text)))

@@ -25,6 +25,7 @@ func mergeSessions(pods []PodStatus) (sessions []status.BGPSession) {
 		}
 		return 1
 	}
+	// Sort the session that is up first, because CompactFunc keeps the first of each node and peer.
 	slices.SortStableFunc(sessions, func(a, b status.BGPSession) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Peer, b.Peer), down(a)-down(b))
 	})
@@ -50,6 +51,7 @@ func newSessionStates(sessions []status.BGPSession) sessionStates {
 // applyTo returns a copy of the leader's BGP plan for an address, updated with the actual state of the sessions.
 func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 	plan.Entries = slices.Clone(plan.Entries)
+	// unknown is set if some session was not reported by its agent.
 	unknown := false
 	for i, e := range plan.Entries {
 		allDown := true
@@ -62,6 +64,7 @@ func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 		plan.Entries[i].Down = allDown
 	}
 
+	// If the plan omits some nodes, any session that is up may belong to one of them.
 	plan.Advertised = plan.Advertised || (plan.OmittedEntries > 0 && s.anyUp)
 	switch {
 	case plan.Advertised || len(plan.Entries) == 0:
@@ -104,6 +107,7 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	nodes = nodes[:min(len(nodes), maxParallelRequests)]
 	reports := make([]*report.Pod, len(nodes))
 	errs := make([]error, len(nodes))
+	// Fetch the reports that are not cached, except from nodes that have failed before. The maps are updated below.
 	forEachParallel(len(nodes), func(i int) {
 		reports[i] = n.reports[nodes[i]]
 		errs[i] = n.errsByNode[nodes[i]]

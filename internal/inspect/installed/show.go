@@ -77,6 +77,7 @@ func (c *Cluster) findServingPod(ctx context.Context, pods []Pod, component stri
 		return r.Serving && (component == "" || r.Serves(component))
 	})
 
+	// Return the accepted pod. If there is none, find out whether the pods failed or just lack the component.
 	failures := namesByMessage{}
 	withoutComponent := 0
 	for i, p := range pods {
@@ -125,6 +126,7 @@ func (c *Cluster) raceReports(ctx context.Context, pods []Pod, accept func(*repo
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
+	// The other pods wait until the first one has failed, or has used a fifth of the timeout.
 	headStart, endHeadStart := context.WithTimeout(ctx, c.Timeout/5)
 	defer endHeadStart()
 
@@ -144,6 +146,7 @@ func (c *Cluster) raceReports(ctx context.Context, pods []Pod, accept func(*repo
 		switch {
 		case errs[i] != nil:
 		case accept(reports[i]):
+			// Cancel the requests to the other pods.
 			stop()
 		default:
 			errs[i] = errReportRejected

@@ -56,6 +56,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		cancel()
 	}
 
+	// A forbidden or missing resource is only listed as not checked, below. Any other error counts as a fault.
 	if overviewErr != nil && !apierrors.IsForbidden(overviewErr) && !apierrors.IsNotFound(overviewErr) {
 		overview.Faults = append(overview.Faults, report.Fault{
 			Advice: "try again, and check the API servers",
@@ -65,6 +66,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	}
 
 	pods, forbidden, err := c.findPods(ctx, node)
+	// Continue without pods if minato's workloads exist, because the overview then says what is wrong with them.
 	if err != nil && (!errors.Is(err, ErrNotInstalled) || !overview.Installed) {
 		return Status{}, err
 	}
@@ -94,6 +96,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 // buildStatus evaluates the pods' reports. Cluster-wide checks run only if allNodes is true.
 func buildStatus(pods []PodStatus, allNodes bool) Status {
 	s := Status{Pods: pods, Healthy: true}
+	// First find the nodes that have a serving agent, because the health of a second agent depends on that.
 	served := map[string]bool{}
 	notChecked := namesByMessage{}
 	for _, p := range pods {
@@ -216,7 +219,8 @@ func missingLeaderProblems(pods []PodStatus) (problems []string) {
 
 	for _, group := range slices.Sorted(maps.Keys(mayHaveLeader)) {
 		if !mayHaveLeader[group] {
-			problems = append(problems, group+" have no leader, so they write no status and no Events; an election takes up to 20 s")
+			problems = append(problems,
+				group+" have no leader, so they write no status and no Events; an election takes up to 20 s")
 		}
 	}
 	return problems
@@ -259,6 +263,7 @@ func (s *Status) mergeAddresses() {
 	agentAnswered := map[string]bool{}
 	bgpByAddr := map[netip.Addr]*report.BGPRouting{}
 	states := newSessionStates(s.Sessions)
+	// Several pods may report an address. Prefer a row that announces it, and next one that has a reason.
 	rank := func(a report.Address) int {
 		if a.Announced {
 			return 2
@@ -288,6 +293,7 @@ func (s *Status) mergeAddresses() {
 		}
 	}
 
+	// Complete each row with its BGP state, or with the reason why the elected node does not announce it.
 	s.Addresses = []report.Address{}
 	for _, addr := range slices.SortedFunc(maps.Keys(rows), netip.Addr.Compare) {
 		a := rows[addr]
@@ -299,7 +305,8 @@ func (s *Status) mergeAddresses() {
 		} else if !a.Announced && agentAnswered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")
 		} else if !a.Announced {
-			a.Needed = a.Needed && a.Node == "" // the agent may be announcing it; if not, the pod has a fault
+			// If a node is elected, it may be announcing the address. Its silent agent is reported separately.
+			a.Needed = a.Needed && a.Node == ""
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but its agent was not queried or has not answered")
 		}
 		s.Addresses = append(s.Addresses, a)

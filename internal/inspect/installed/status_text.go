@@ -35,6 +35,7 @@ func (c *Cluster) WriteStatus(ctx context.Context, q controlsocket.Query, w io.W
 			return false, err
 		}
 
+		// Changes are detected in the text form, even if the output is JSON.
 		text := s.formatForLayout(layout.Layout{Width: q.Width, Verbose: q.Verbose})
 		if text != last {
 			if last != "" {
@@ -148,6 +149,7 @@ func (s Status) writePods(b *bytes.Buffer) {
 			}
 		}
 
+		// In a large cluster, omit the healthy pods that have no warning and are not leaders.
 		if len(s.Pods) > maxPodRows && p.Healthy && len(states) == 1 && leader == "-" {
 			omitted++
 			continue
