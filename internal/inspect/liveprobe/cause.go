@@ -56,6 +56,7 @@ func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 		f.reason += " (" + lookup.Detail + ")"
 	}
 
+	// Refine the reason. A link-local server is not wrong, because it may be NodeLocal DNSCache.
 	server := lookup.server
 	clusterDNS := e.result.Target.DNSServers
 	wrongServer := server.IsValid() && !server.IsLinkLocalUnicast() && len(clusterDNS) > 0 &&
@@ -85,6 +86,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	}
 
 	node := cmp.Or(r.Node, "the node")
+	// With the policy Local, a proxy that has the wrong node name finds no local backend and drops the packets. The defer
+	// appends this hint to the advice of whichever case applies below.
 	if r.Policy == "Local" && o.Outcome == TimedOut && !r.HasMultipleEntryNodes() && !r.Target.IsInstance && !r.UsesDSR() {
 		defer func() {
 			f.advice = append(f.advice, "with the policy Local, the proxy must know its node as "+node+" (--hostname-override)")
@@ -98,6 +101,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	clientIsBackend := slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr })
 	podTimedOut := r.From.Kind == "pod" && o.Outcome == TimedOut
 
+	// The cases go from the most specific evidence to the most general guess.
 	switch {
 	case onlyMinatoInvolved:
 		if len(working) > 0 && r.HTTP == nil {
@@ -118,6 +122,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 		if r.Gateway != nil {
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
 		}
+	// No Service frontend is involved, or not the calculated one.
 	case r.Kind == "" || e.resolvedElsewhere():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
 		if r.Service == "" && r.Reason != "" && !e.resolvedElsewhere() {
@@ -148,6 +153,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	case len(working) == 0:
 		f.advice = []string{"check the Service proxy of " + node +
 			e.ifPolicies(", and the NetworkPolicies of the client and the backends")}
+	// A pod can reach itself through a Service only in hairpin mode.
 	case clientIsBackend && podTimedOut && (len(working) == 1 || failed < len(e.observed.Tries)):
 		f.reason += ", but its backends answer; the client is one of them, and probably cannot reach itself this way"
 		f.advice = []string{"turn on hairpin mode in the pod network of " + node}
@@ -191,6 +197,7 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	case e.observed.Status == 500 && len(e.backends) > 0:
 		return "the request arrives, and the program itself probably answers with error 500",
 			"read the log of " + e.backends[0].displayName()
+	// The remaining cases need an Ingress or Gateway proxy.
 	case e.result.HTTP == nil:
 	case e.observed.Status == 404 && keepsPrefix && e.result.Gateway != nil:
 		return "the backend gets the whole path, with the prefix of the rule, and seems not to know it",
@@ -216,7 +223,7 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	return "", ""
 }
 
-// diagnoseGatewayError explains a 502, 503 or 504 response from a proxy.
+// diagnoseGatewayError explains a 502, 503 or 504 response from a proxy. broken lists the backends that failed.
 func (e *evaluator) diagnoseGatewayError(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
 		e.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
@@ -268,6 +275,7 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 		f.advice = e.result.Advice
 	}
 
+	// Build the subject of the sentence, such as "2 of 3 backends". subjectCount selects a singular or plural verb.
 	subject := "backend " + b.Addr.String()
 	subjectCount := 1
 	total := len(e.backends)
@@ -335,6 +343,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 		where = "in pod " + b.Pod
 	}
 
+	// Split the sockets into those on the requested port, and up to 8 other ports that are reachable from outside.
 	var samePort []netip.AddrPort
 	var otherPorts []string
 	for _, s := range b.sockets {
@@ -347,6 +356,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 	}
 
 	switch {
+	// The sockets were not read, so this is a guess.
 	case b.sockets == nil:
 		return finding{
 			reason: fmt.Sprintf("probably nothing listens at port %d %s, or only at 127.0.0.1", port, where),
@@ -359,6 +369,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 			advice: []string{"check " + e.ifPolicies("the NetworkPolicies of the client and the backend, and ") +
 				"the firewalls of the nodes and in the pod"},
 		}
+	// The right port, but the wrong address.
 	case len(samePort) > 0:
 		everywhere := "0.0.0.0"
 		if b.Addr.Addr().Is6() {
@@ -413,6 +424,7 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 
 	nodeHasBoth := false // some node has both failing and working backends
 	for _, b := range e.backends {
+		// A refusal also proves that packets reach the node.
 		if b.Outcome.isSuccess() || b.Outcome == Refused {
 			working[b.Node] = true
 			nodeHasBoth = nodeHasBoth || failing[b.Node]
@@ -428,12 +440,15 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 
 	node := broken[0].Node
 	switch {
+	// The backend is on no known node.
 	case failing[""]:
 		return finding{
 			reason: "the machine is down, or a filter on the way drops the packets",
 			advice: []string{"check the address and the firewalls on the way" +
 				e.ifPolicies(", and the egress NetworkPolicies of the client")},
 		}
+	// The pod network is not the suspect if the failing node is otherwise reachable, or if the client is on that node or
+	// on none.
 	case !e.policiesMayBlock() && (nodeHasBoth || failing[clientNode] || clientNode == ""):
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",
@@ -454,6 +469,7 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 		}
 	}
 
+	// Comparing the nodes has shown nothing, so only a general guess is left.
 	if !e.policiesMayBlock() && e.result.Target.IsInstance {
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall or a route between the nodes probably drops the " +

@@ -136,7 +136,9 @@ func (e *evaluator) updateResult() {
 
 	calculated := r.Verdict
 	diagnosis := model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
+	// Decide whether the probe overrules the calculation.
 	switch {
+	// The probe is inconclusive.
 	case f.verdict == "":
 		return
 	case f.verdict == calculated && calculated != explain.Delivered && !e.resolvedWrongly() && !e.disprovesDNSOutage():
@@ -155,12 +157,14 @@ func (e *evaluator) updateResult() {
 		r.Probe.CalculatedReason = r.Reason
 	}
 
+	// The probe's verdict stands. What remains is to choose the reason and the advice.
 	doubt := r.Doubt
 	r.Verdict = f.verdict
 	r.Doubt = ""
 	r.Fault = f.fault
 	switch {
 	case f.verdict == explain.Delivered && calculated == explain.Delivered:
+		// Both say delivered. Keep an earlier doubt unless the probe reached every backend and saw no HTTP error.
 		unproven := func(b backend) bool { return !b.Outcome.isSuccess() }
 		r.Reason = f.reason
 		if e.observed.Status >= 400 || e.untried > 0 || slices.ContainsFunc(e.backends, unproven) {
@@ -177,9 +181,11 @@ func (e *evaluator) updateResult() {
 		r.Advice = f.advice
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
 		f.certain || e.resolvedWrongly():
+		// The probe found a failure that the calculation did not foresee, or it knows the cause better.
 		r.Reason = f.reason
 		r.Advice = f.advice
-		if !f.wrongBindAddr { // the selector may be meant for other pods, which the sockets cannot show
+		// Unless the bind address is at fault, the selector may be meant for other pods. Sockets cannot show that.
+		if !f.wrongBindAddr {
 			r.Advice = slices.Concat(r.AdviceFromOtherPods, f.advice)
 		}
 		previous := r.Diagnosis()
@@ -204,6 +210,7 @@ func (e *evaluator) overallFinding() finding {
 	name := e.observed.Name
 	f := e.connectionFinding()
 	switch {
+	// There is no DNS result to add.
 	case e.steps.Name == "" || name.Outcome == Unknown:
 	case !name.Outcome.isSuccess():
 		return e.diagnoseDNSFailure(f)
@@ -215,6 +222,7 @@ func (e *evaluator) overallFinding() finding {
 		if e.result.HTTP == nil || f.verdict == explain.Delivered {
 			f.advice = []string{"check the client's /etc/hosts and search path, the Corefile, and DNS caches on the node"}
 		}
+	// The name resolves against expectation, and the connections prove nothing more.
 	case e.result.Verdict == explain.NoSuchName && f.verdict == "":
 		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.Addrs)}
 	}
@@ -259,6 +267,7 @@ func (e *evaluator) brokenBackends() (broken []backend, tried int) {
 		if b.Outcome != "" {
 			tried++
 		} else if b.sockets != nil && !b.isListening() {
+			// The backend was not probed directly, but its sockets show that it would refuse.
 			b.Outcome = Refused
 		}
 		if b.Outcome.isFailure() {
@@ -274,7 +283,7 @@ func (e *evaluator) lacksCertificate() bool {
 }
 
 // successFinding returns the finding for a probe in which no connection failed. The HTTP response may still turn it
-// into a failure.
+// into a failure. connected says whether any connection is known to have succeeded.
 func (e *evaluator) successFinding(connected bool) finding {
 	status := e.observed.Status
 	f := finding{verdict: explain.Delivered}
@@ -296,6 +305,7 @@ func (e *evaluator) successFinding(connected bool) finding {
 		}
 	case status != 0:
 		f.reason = fmt.Sprintf("the probe got HTTP status %d from %s", status, e.targetAddr())
+	// Inconclusive: nothing answered, a sidecar may have accepted the connection, or the request was not possible.
 	case !connected, e.observed.Sidecar != "", e.result.HTTP != nil && e.observed.HTTP.Outcome == Unknown,
 		e.lacksCertificate():
 		return finding{}
@@ -319,6 +329,7 @@ func (e *evaluator) successFinding(connected bool) finding {
 		f.reason = "the probe reached " + e.targetAddr().String()
 	}
 
+	// Count the backends that answered directly, unless the only backend is the target itself.
 	reached := 0
 	for _, b := range e.backends {
 		if b.Outcome.isSuccess() && (b.Addr != e.targetAddr() || len(e.backends) > 1) {
@@ -352,15 +363,18 @@ func (e *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	o := observed.Name
 	if e.steps.Name != "" {
 		o.Detail = strings.TrimSpace(joinTruncated(observed.Addrs) + " " + o.Detail)
+		// The lookup contradicts the calculation if it succeeds although NoSuchName was calculated, or the reverse.
 		contradicts := o.Outcome != Unknown && o.Outcome.isSuccess() == (r.Verdict == explain.NoSuchName)
 		add("name", e.steps.Name, o, contradicts || e.resolvedWrongly())
 	}
 
+	// Show one step for all tries at the address, unless it appears as a backend below.
 	isBackend := func(b backend) bool { return b.Addr == e.targetAddr() && b.Outcome != "" }
 	if len(observed.Tries) > 0 && !slices.ContainsFunc(e.backends, isBackend) {
 		first, failed := e.firstFailedTry()
 		o := cmp.Or(first, observed.Tries[0])
 		expected := r.Verdict
+		// A proxy accepts the connection even if it then rejects the request.
 		if r.HTTP != nil {
 			expected = explain.Delivered
 		}

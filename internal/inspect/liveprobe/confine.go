@@ -23,6 +23,7 @@ type confinedProber struct {
 // Run resolves the name in a separate step, checks the address, and then connects to exactly that address. The inner
 // Prober never sees the name again, so DNS rebinding cannot redirect it.
 func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) {
+	// Only a destination in the cluster, or the host of the first request, may be contacted.
 	inside := isInCluster(*c.current)
 	sameHost := s.URL != nil && s.URL.Hostname() == c.firstHost
 	if !inside && !sameHost {
@@ -39,17 +40,20 @@ func (c confinedProber) Run(ctx context.Context, s Steps) (Observations, error) 
 		c.resolved[s.Name] = dnsResult
 	}
 
+	// Connect by address. For the host of the first request, reuse the address of that request.
 	s.Name = ""
 	s.Addr = s.ChooseAddr(dnsResult.Addrs)
 	if sameHost && c.firstAddr.IsValid() {
 		s.Addr = c.firstAddr.Addr()
 	}
 
+	// Any address other than that of the first request must belong to the cluster.
 	if target := netip.AddrPortFrom(s.Addr, s.Port); s.Addr.IsValid() && target != c.firstAddr {
 		if !inside || !c.isClusterAddr(target) {
 			return Observations{}, errOutsideCluster
 		}
 	}
+	// Outside the cluster, make no direct connections to backends.
 	if !inside {
 		s.Backends = nil
 		s.ProxyBackend = netip.AddrPort{}

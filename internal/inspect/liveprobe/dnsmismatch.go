@@ -24,14 +24,16 @@ func (e *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bo
 	if err != nil || next.Service == "" || len(next.Backends) == 0 {
 		return next, false
 	}
+	// Only a plain connection is followed, not a request through an Ingress or Gateway proxy.
 	return next, e.result.HTTP == nil && (e.result.Protocol == "tcp" || next.Protocol == e.result.Protocol)
 }
 
-// continueWith replaces the result with next, the probed result for the address that the name actually resolved to. It
-// carries over the DNS and HTTP steps, which depend on the name.
+// continueWith replaces e.result with next. It is used when the name resolved to an unexpected Service, and next is the
+// result of probing that Service by its address. The DNS and HTTP steps need the name, so they are taken from e.
 func (e *evaluator) continueWith(next explain.Result) {
 	r := e.result
 	steps := e.buildProbeSteps()
+	// The DNS step comes first, and the HTTP step, if any, last.
 	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, steps[0])
 	if last := steps[len(steps)-1]; last.Step == "http" {
 		next.Probe.Steps = append(next.Probe.Steps, last)
@@ -46,6 +48,7 @@ func (e *evaluator) continueWith(next explain.Result) {
 		}
 	}
 
+	// Show that the name differs from the calculation, and keep the destination that the user asked for.
 	next.Probe.Steps[0].Differs = true
 	next.Probe.CalculatedVerdict = r.Verdict
 	next.Probe.CalculatedReason = r.Reason

@@ -70,6 +70,7 @@ func (p LocalProber) sendHTTPRequest(
 		if err == nil {
 			resp.Certificate = describeCertificate(tlsConn.ConnectionState().PeerCertificates[0], s.URL.Hostname())
 		} else {
+			// A failed handshake may reveal another protocol. A server that does speak TLS is no mismatch.
 			resp.ServerProtocol = protocolFromHandshake(err)
 			if resp.ServerProtocol == explain.TLS {
 				resp.ServerProtocol = ""
@@ -77,6 +78,7 @@ func (p LocalProber) sendHTTPRequest(
 		}
 	}
 
+	// From here on, each step is skipped once err is set.
 	if err == nil {
 		_, err = io.WriteString(conn, s.HTTPRequest())
 	}
@@ -95,6 +97,7 @@ func (p LocalProber) sendHTTPRequest(
 		line, err = reader.ReadString('\n')
 	}
 
+	// The connection failed before any response, and not because of the timeout.
 	if line == "" && ctx.Err() == nil {
 		return 0, classifyEarlyClose(err), resp
 	}
@@ -103,11 +106,13 @@ func (p LocalProber) sendHTTPRequest(
 		return 0, o, resp
 	}
 
+	// Read the headers, up to the empty line.
 	for err == nil && strings.TrimSpace(line) != "" {
 		line, err = reader.ReadString('\n')
 		resp.ParseHeader(line)
 	}
 
+	// The body of these errors may say that the server rejects the host or expects TLS.
 	if slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden, http.StatusMisdirectedRequest}, status) {
 		_ = conn.SetReadDeadline(time.Now().Add(time.Second)) // if this fails, the request's timeout still applies
 		body, _ := io.ReadAll(io.LimitReader(reader, maxBodyBytes))
@@ -210,8 +215,9 @@ func StripControlChars(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
-// detectProtocol sets observed.Expects if the request may have failed because of a protocol mismatch. It starts a TLS
-// handshake, which servers without TLS answer with an error in their own protocol, and then tries HTTP/2 without TLS.
+// detectProtocol sets observed.ServerProtocol if the request may have failed because of a protocol mismatch. It starts
+// a TLS handshake, which servers without TLS answer with an error in their own protocol. If that is inconclusive, it
+// tries HTTP/2 without TLS.
 func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
 	to := netip.AddrPortFrom(observed.Addr, s.Port)
 	unanswered := observed.HTTP.Outcome == NoAnswer
@@ -220,6 +226,7 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 	case observed.ServerProtocol != "" || s.ViaProxy:
 		return
 	case hasProxyBackend && slices.Contains([]int{400, 502, 503}, observed.Status):
+		// The proxy may have failed to talk to its backend, so test the backend. p is a copy, so Dial may be replaced.
 		to = s.ProxyBackend
 		if p.DialInPod != nil && s.ProxyBackendPod != "" {
 			p.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -228,6 +235,7 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
 			return
 		}
+	// Without a proxy, only a plain request that got no answer or status 400 suggests a mismatch.
 	case hasProxyBackend || (!unanswered && observed.Status != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
@@ -253,6 +261,7 @@ const settingsFrame = 4
 
 // speaksH2C sends the HTTP/2 preface with empty settings, and reports whether the server replies with a SETTINGS frame.
 func speaksH2C(c net.Conn) bool {
+	// An HTTP/2 frame header: 3 bytes of length, then the type.
 	var head [9]byte
 	_, err := io.WriteString(c, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	if err == nil {
@@ -269,6 +278,7 @@ func protocolFromHandshake(err error) explain.AppProtocol {
 	notTLS := errors.As(err, &recordErr)
 	header := recordErr.RecordHeader
 	switch {
+	// A TLS alert also proves that the server speaks TLS.
 	case err == nil, errors.As(err, &alert) && alert.Op == "remote error":
 		return explain.TLS
 	case notTLS && (string(header[:]) == "HTTP/" || header[0] == '<'): // Python sends HTML without a status line

@@ -116,8 +116,8 @@ func DNSTimeoutObservation(servers []string) Observation {
 
 // Observations holds the results of running Steps.
 type Observations struct {
-	From     string        `json:"From"`    // describes where the connections originated
-	Sidecar  string        `json:"Sidecar"` // the service mesh container that intercepts them, if any
+	From     string        `json:"From"`    // describes where the probe connected from
+	Sidecar  string        `json:"Sidecar"` // the client's service mesh sidecar, if it has one
 	Name     Observation   `json:"Name"`
 	Addrs    []netip.Addr  `json:"Addrs"` // the addresses that the name resolved to
 	Addr     netip.Addr    `json:"Addr"`  // the address that was tried; see Steps.ChooseAddr
@@ -135,6 +135,7 @@ type Explainer func(to string) (explain.Result, error)
 func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
 	defer r.Finalize()
 
+	// Probe the TCP connection first, then TLS and HTTP. A calculated TLS or HTTP fault is set aside until the end.
 	calculated := *r
 	clearCalculatedFault(r)
 	observed, err := probeFirstConnection(ctx, r, p, explainer)
@@ -197,6 +198,7 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 	if observed.HTTP.Outcome.isFailure() { // the request uses its own connection, perhaps to another backend
 		observed.Tries = append(observed.Tries, observed.HTTP)
 	}
+	// A port that is declared as HTTP/2, and speaks it, need not answer the probe's HTTP/1 request.
 	if steps.H2C && observed.HTTP.Outcome == NoAnswer && observed.ServerProtocol == explain.H2C {
 		observed.HTTP = Observation{Outcome: Answered, Detail: "in HTTP/2 without TLS, as the port is declared"}
 		observed.ServerProtocol = ""
@@ -210,6 +212,8 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 		}
 	}
 
+	// If a NodePort times out on a node without a backend, try a node with one. That tells a firewall from a node that
+	// does not forward.
 	if first, _ := eval.firstFailedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
 		nodePort := r.Target.AlternateNodePort
 		other, err := p.Run(ctx, Steps{Addr: nodePort.Addr(), Port: nodePort.Port(), Protocol: steps.Protocol, Tries: 1})
@@ -242,6 +246,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	switch {
 	case r.Protocol != "tcp" && r.Protocol != "udp":
 		return s, nil, 0, fmt.Errorf("only tcp and udp can be probed, not %s", r.Protocol)
+	// The client was given as an address that belongs to no known pod or node, so the probe cannot run there.
 	case r.From.Kind == "lan" && r.From.Name == "", r.From.Kind == "pod" && r.From.Name == "" && !r.From.Assumed:
 		return s, nil, 0, fmt.Errorf("no pod or node has the address %s; use --from pod/NAMESPACE/NAME, node/NAME or lan",
 			r.From.Addr)
@@ -256,6 +261,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	if !hostNamePattern.MatchString(s.Name) { // a command could mistake it for an option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
+	// The query names a Gateway, so connect to its address instead of resolving the name.
 	if a := r.Target.GatewayAddr; a.IsValid() {
 		s.Name = ""
 		s.Addr = cmp.Or(s.Addr, a)
@@ -307,6 +313,7 @@ func sampleBackends(backends []explain.Backend, clientNode string) []explain.Bac
 		return backends
 	}
 
+	// A backend's rank is its position among those of its node. The client's node starts one ahead, at -1.
 	rank := map[netip.AddrPort]int{}
 	onNode := map[string]int{clientNode: -1}
 	for _, c := range backends {

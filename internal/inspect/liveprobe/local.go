@@ -111,6 +111,7 @@ func classifyDialError(err error) Observation {
 		return Observation{Outcome: Refused}
 	}
 
+	// Report only the innermost error, such as "no route to host".
 	for errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err)
 	}

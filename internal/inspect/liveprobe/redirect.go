@@ -22,6 +22,7 @@ import (
 func (f follower) followRedirects(
 	ctx context.Context, r *explain.Result, observed Observations,
 ) (ended bool, err error) {
+	// last is the result for the most recent request.
 	last := *r
 	target := r.Target
 	p := confinedProber{
@@ -31,9 +32,11 @@ func (f follower) followRedirects(
 		firstAddr: netip.AddrPortFrom(observed.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(target.Port))),
 	}
 
+	// If the first request had no name, the map above has its observations under "". Reset that entry.
 	p.resolved[""] = Observations{}
 	jar, _ := cookiejar.New(nil) // never fails
 	chain := []string{cmp.Or(explain.ResolveRedirect(target.URL, target.URL.String()), target.URL).String()}
+	// visited is keyed by the URL, a space, and the cookies.
 	visited := map[string]bool{chain[0] + " ": true}
 	missedCertificate := false
 	for !r.Fails() && slices.Contains([]int{301, 302, 303, 307, 308}, observed.Status) {
@@ -58,6 +61,7 @@ func (f follower) followRedirects(
 		}
 
 		visited[visit] = true
+		// Probe the redirect's target. Unless it can be calculated, it counts as outside the cluster.
 		var next explain.Result
 		err := errOutsideCluster
 
@@ -78,6 +82,7 @@ func (f follower) followRedirects(
 			return false, err
 		}
 
+		// Add the HTTP step and the outcome of this request to the overall result.
 		for _, s := range next.Probe.Steps {
 			if s.Step == "http" {
 				s.Target = "GET " + short
@@ -134,6 +139,7 @@ func probeRedirectTarget(
 
 	eval.updateResult()
 	checkCertificate(r, eval.observed.Certificate)
+	// The request failed, so merge in the TLS or HTTP fault that was calculated for it.
 	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
 		const conclusive = true
 		reconcileFault(r, calculated, conclusive)
@@ -217,6 +223,7 @@ func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, 
 		}
 	}
 
+	// No known cause fits, so only describe the loop.
 	d := model.Finding{
 		Text: "the backend redirects to a new URL each time, at last to " + short,
 		Fix:  "give the program the URL that its clients use: its scheme, its host and its base path",

@@ -36,10 +36,12 @@ func reconcileFault(r *explain.Result, calculated explain.Result, conclusive boo
 	}
 
 	switch {
-	case r.Fails() && r.Fault != calculated.Fault && !confirmsMismatch():
+	case r.Fails() && r.Fault != calculated.Fault && !confirmsMismatch(): // the probe found a different failure
 		r.Notef("the calculation also says: %s", calculated.Reason)
 	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
-	case r.Fails() || !conclusive: // the calculation knows which object to change
+		// The real redirects differ from the calculated ones, so keep the probe's result.
+	// The probe confirms the fault or cannot rule it out. Use the calculation, which knows the object to change.
+	case r.Fails() || !conclusive:
 		r.Verdict = calculated.Verdict
 		r.Reason = calculated.Reason
 		r.Doubt = ""
@@ -47,11 +49,13 @@ func reconcileFault(r *explain.Result, calculated explain.Result, conclusive boo
 		r.Advice = calculated.Advice
 		r.Redirects = calculated.Redirects
 		r.SetDiagnosis(calculated.Diagnosis())
+	// The probe has disproved the fault.
 	default:
 		r.Fault = ""
 		r.Reason += ", although the calculation says " + string(calculated.Verdict)
 	}
 
+	// Show the calculated verdict only if it differs from the final one.
 	if p := r.Probe; p != nil {
 		p.CalculatedVerdict = ""
 		p.CalculatedReason = ""
@@ -72,12 +76,14 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	case expects == "" || e.steps.URL == nil:
 		return f
 	case e.result.HTTP == nil || (e.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
+		// No proxy has passed the request on, so the protocol in question is the client's own.
 		hop = explain.Hop{Protocol: explain.URLProtocol(e.steps.URL)}
 	case !e.steps.ProxyBackend.IsValid():
 	default:
 		place = "the backend " + e.steps.ProxyBackend.String()
 	}
 
+	// The proxy's protocol is unknown, but status 400 from a TLS backend shows that it is plain HTTP.
 	if hop.Protocol == "" && expects == explain.TLS && e.observed.Status == http.StatusBadRequest {
 		return finding{
 			verdict: explain.Refused,
@@ -159,6 +165,7 @@ func (f follower) probeAboveTCP(
 		err = f.probeViaHTTPProxy(ctx, r, observed)
 	}
 
+	// Each kind of fault needs its own evidence to be ruled out. Any other fault yields false.
 	return map[explain.Fault]bool{
 		explain.FaultCertificate: observed.Certificate != nil,
 		explain.FaultRedirect:    ended,
@@ -208,6 +215,7 @@ func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, dire
 		s.Addr = a
 	}
 
+	// The probe can use only a plain HTTP proxy with a valid name. Any other leaves a doubt.
 	if proxy.Scheme != "http" || !hostNamePattern.MatchString(s.Name) {
 		r.AddDoubt(diagnosis)
 		return nil
@@ -218,6 +226,7 @@ func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, dire
 		return err
 	}
 
+	// If no request was sent, report the lookup of the proxy's name.
 	o := cmp.Or(observed.HTTP, observed.Name)
 	r.Probe.Steps = append(r.Probe.Steps, explain.ProbeStep{
 		Step:    "proxy",

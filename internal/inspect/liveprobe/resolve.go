@@ -38,10 +38,12 @@ func (p LocalProber) resolveName(ctx context.Context, name string) ([]netip.Addr
 			if answer == nil && len(addrs) == 0 {
 				return nil, DNSTimeoutObservation(conf.Servers)
 			}
+			// Only the AAAA query went unanswered, so use the IPv4 addresses.
 			if answer == nil {
 				break
 			}
 
+			// Remember an error such as SERVFAIL, in case no later name resolves.
 			if answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
 				missing.Detail = dns.RcodeToString[answer.Rcode] + " for " + strings.TrimSuffix(fqdn, ".")
 			}

@@ -23,6 +23,7 @@ func parseListeners(tables, protocol string) []netip.AddrPort {
 	state := map[string]string{"tcp": "0A", "udp": "07"}[protocol] // LISTEN for TCP, unconnected for UDP
 	listeners := []netip.AddrPort{}
 	for line := range strings.Lines(tables) {
+		// The columns start with: slot, local address, remote address, state. An address is HEXIP:HEXPORT.
 		fields := strings.Fields(line)
 		if len(fields) < 4 || fields[3] != state {
 			continue

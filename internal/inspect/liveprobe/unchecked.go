@@ -23,15 +23,18 @@ func (e *evaluator) updateUnchecked(f finding) {
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || (f.verdict != "" && !unanswered) {
 		r.ClearUnknown()
+		// Keep the possible detours. After a 404, also keep the question of whether the backend knows the path.
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
 			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || observed.Status != http.StatusNotFound)
 		})
 	}
 
+	// The probe has run, so remove the hints that suggest it.
 	for i, open := range r.NotChecked {
 		r.NotChecked[i].Text = strings.TrimSuffix(open.Text, explain.ProbeHint)
 	}
 
+	// Add what the probe itself could not find out.
 	var open []string
 	if unanswered {
 		if r.Verdict == explain.Delivered && f.verdict == "" {
