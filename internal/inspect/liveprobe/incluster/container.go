@@ -94,7 +94,7 @@ func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 		pod.Spec.DNSPolicy = corev1.DNSDefault
 	}
 
-	// the node name is a placeholder if the account cannot list nodes
+	// If the account cannot list nodes, the node name is a placeholder and not a valid name. Let the scheduler choose.
 	if len(validation.IsDNS1123Subdomain(p.from.Node)) > 0 {
 		pod.Spec.NodeName = ""
 		pod.Spec.Tolerations = nil
@@ -220,12 +220,14 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 	state := "its node has not started it"
 	notifyAt := time.Now().Add(requestTimeout)
 	for {
+		// If it takes long, tell the user once.
 		if !notifyAt.IsZero() && time.Now().After(notifyAt) {
 			p.Notify("waiting for container " + container + ": " + state)
 			notifyAt = time.Time{}
 		}
 
 		current, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
+		// An error caused by the timeout is reported below, together with the container's state.
 		if err != nil && ctx.Err() == nil {
 			return "", fmt.Errorf("wait for the probe: %w", err)
 		}

@@ -92,6 +92,7 @@ func (p *prober) runOnce(ctx context.Context, s liveprobe.Steps) (liveprobe.Obse
 
 	var output, from, sidecar string
 	var err error
+	// Only a specific pod has a name of the form NAMESPACE/NAME.
 	if namespace, name, isPod := strings.Cut(p.from.Name, "/"); isPod {
 		var pod *corev1.Pod
 		pod, err = p.getRunningPod(ctx, namespace, name)
@@ -163,12 +164,14 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	for _, file := range files {
 		table, err := p.execInPod(ctx, pod, "cat", file)
 		tables += table + "\n"
+		// A file may be missing, as without IPv6. Any other empty output means that cat could not be run.
 		if table == "" && (err == nil || !strings.Contains(err.Error(), "No such file")) {
 			tables = ""
 			break
 		}
 	}
 
+	// Every table has "local_address" in its header. If none was read, use an ephemeral container.
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
 		tables, err = p.readTables(ctx, pod, protocol, files)
 		for p.fallBackToBusybox(err) {

@@ -31,6 +31,7 @@ func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 	}
 
 	seconds := func(d time.Duration) string { return strconv.Itoa(int(d.Seconds())) }
+	// The order must match the assignments at the top of probe.sh. "minato-probe" becomes $0.
 	argv := []string{"busybox", "sh", "-c", script, "minato-probe", s.Name, addr, strconv.FormatBool(s.IPv6),
 		strconv.Itoa(int(s.Port)), s.Protocol, strconv.Itoa(s.Tries), request, sni, seconds(delay),
 		seconds(liveprobe.ConnectTimeout), seconds(liveprobe.HTTPTimeout)}
@@ -50,6 +51,7 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 
 	ended := false
 	for line := range strings.Lines(output) {
+		// Each line starts with a label: a keyword, or the address of a backend.
 		label, text, _ := strings.Cut(liveprobe.StripControlChars(line), " ")
 		backend := slices.IndexFunc(s.Backends, func(b netip.AddrPort) bool { return b.String() == label })
 		switch {
@@ -57,6 +59,7 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 			observed.Name.Detail = "by /etc/hosts"
 		case label == "rcode":
 			observed.Name.Detail = text
+		// No DNS server answered; text lists the servers.
 		case label == "silent":
 			observed.Name = liveprobe.DNSTimeoutObservation(strings.Fields(text))
 		case label == "resolved":
@@ -98,6 +101,7 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 		}
 	}
 
+	// A complete run prints "end", and a result for every backend.
 	if !ended || slices.Contains(observed.Backends, liveprobe.Observation{}) {
 		return observed, fmt.Errorf("the probe ended early, after %q",
 			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
@@ -122,7 +126,8 @@ func parseConnectResult(protocol, text string) (liveprobe.Observation, error) {
 	switch {
 	case protocol == "udp" && has("Server:"):
 		return liveprobe.Observation{Outcome: liveprobe.Answered}, nil
-	case protocol == "tcp" && (code == "0" || code == "143"): // 143: the server has kept the connection open
+	// 143 (SIGTERM): timeout killed nc because the server kept the connection open
+	case protocol == "tcp" && (code == "0" || code == "143"):
 		return liveprobe.Observation{Outcome: liveprobe.Connected}, nil
 	case has("Connection refused"):
 		return liveprobe.Observation{Outcome: liveprobe.Refused}, nil
