@@ -94,6 +94,7 @@ func Handler(attacher Attacher, log *slog.Logger) http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
+		// Only ADD has a response body.
 		if result == nil {
 			return
 		}
@@ -154,6 +155,7 @@ func BindNodeNetns(sandbox, node string) error {
 		return nil
 	}
 
+	// EINVAL means that nothing is mounted there.
 	if err := unix.Unmount(sandbox, 0); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("unmount the sandbox's namespace %s: %w", sandbox, err)
 	}
