@@ -171,6 +171,7 @@ func callDaemon(socket string, req Request) (string, error) {
 	}
 
 	responseBody = strings.TrimSpace(responseBody)
+	// head starts with a line such as "HTTP/1.0 200 OK".
 	_, status, _ := strings.Cut(head, " ")
 	if !strings.HasPrefix(status, "200") {
 		return "", fmt.Errorf("minato daemon: %s", responseBody)
