@@ -38,6 +38,7 @@ func (d *Daemon) removeMissingBlobRecords(ctx context.Context) error {
 	client := content.NewContentClient(conn)
 	var blobs []*content.Info
 	stream, err := client.List(ctx, &content.ListContentRequest{})
+	// Read the stream until it fails. io.EOF is its normal end.
 	for err == nil {
 		var part *content.ListContentResponse
 		part, err = stream.Recv()

@@ -250,8 +250,8 @@ func canLowerOOMScore() (bool, error) {
 		return false, err
 	}
 
-	// Test with the sandbox's real score. A small decrease proves nothing, because any process may return to the score
-	// that root gave one of its ancestors.
+	// Test with the sandbox's real score. A small decrease proves nothing: even without the capability, a process may go
+	// down to a score that root has set for one of its ancestors.
 	const sandboxScore = -998
 	if n <= sandboxScore {
 		return true, nil

@@ -46,8 +46,8 @@ type Daemon struct {
 	supervisor sync.WaitGroup
 
 	layersMu sync.Mutex // held while layers are checked or synced
-	// layersChecked is true if the last RemoveCorruptImages succeeded, so that any layer without syncedLabel is new.
-	// It is guarded by layersMu.
+	// layersChecked is true if the last RemoveCorruptImages succeeded. A layer without syncedLabel must then have been
+	// unpacked since. It is guarded by layersMu.
 	layersChecked bool
 }
 
@@ -67,7 +67,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 
 	files := cfg.filePaths()
 	pid := files.runningPID()
-	if pid != 0 && changed { // its containers keep running
+	if pid != 0 && changed { // restart it for the new configuration; its containers keep running
 		if err := terminateProcess(ctx, pid); err != nil {
 			return nil, fmt.Errorf("restart containerd with its new configuration: %w", err)
 		}
@@ -82,6 +82,7 @@ func Start(ctx context.Context, cfg Config) (*Daemon, error) {
 		}
 	}
 
+	// Supervision outlives ctx, and ends with Close.
 	superviseCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var exited <-chan struct{}
 	if adopted {
@@ -139,6 +140,7 @@ func (p paths) runningPID() int {
 // closed when containerd exits.
 func (p paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
+	// Start the log afresh once it exceeds 8 MiB.
 	if fi, err := os.Stat(p.log); err == nil && fi.Size() > 8<<20 {
 		flags |= os.O_TRUNC
 	}
@@ -240,6 +242,7 @@ func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 		case <-exited:
 		}
 
+		// Wait until a second has passed since the last launch.
 		select {
 		case <-ctx.Done():
 			return

@@ -57,7 +57,7 @@ func InUse(cfg Config) bool {
 // stopAndCleanUp stops the pods and containerd, and then removes whatever a crash may have left behind.
 func (c Config) stopAndCleanUp(ctx context.Context) error {
 	files := c.filePaths()
-	bundles := files.bundleDirs()
+	bundles := files.bundleDirs() // list them now, because containerd deletes them with the pods
 	var errs []error
 	if pid := files.runningPID(); pid != 0 {
 		if err := removePods(ctx, c); err != nil {
@@ -80,6 +80,7 @@ func (c Config) stopAndCleanUp(ctx context.Context) error {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}
 
+	// Other containerd instances may still use the shared directories, so it is no error if those stay.
 	for _, file := range append(slices.Clip(sharedDirs), files.pid, files.socket, files.socket+".ttrpc") {
 		err := os.Remove(file)
 		inUse := errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) // EBUSY: a mount point

@@ -24,8 +24,8 @@ import (
 // syncedLabel marks a layer whose files have been synced to disk. Its value is the layerStats summary of those files.
 const syncedLabel = "minato/synced"
 
-// snapshot is a containerd snapshot: either an unpacked image layer, named by its chain ID, or the writable layer of a
-// container or sandbox, named by that container's or sandbox's ID.
+// snapshot is a containerd snapshot. An unpacked image layer is named by its chain ID. The writable layer of a
+// container or sandbox is named by that container's or sandbox's ID.
 type snapshot struct {
 	*snapshots.Info
 	snapshotter string
@@ -48,6 +48,7 @@ func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []
 	var list []snapshot
 	for _, snapshotter := range []string{"overlayfs", "native"} {
 		stream, err := client.List(ctx, &snapshots.ListSnapshotsRequest{Snapshotter: snapshotter})
+		// Read the stream until it fails. io.EOF is its normal end.
 		for err == nil {
 			var part *snapshots.ListSnapshotsResponse
 			part, err = stream.Recv()
@@ -106,6 +107,7 @@ func (s snapshot) layerDir(ctx context.Context) (string, error) {
 		return "", err
 	}
 
+	// The view is either a bind mount of the layer, or an overlay whose first lower directory is the layer.
 	for _, mount := range view.Mounts {
 		if mount.Type == "bind" {
 			return mount.Source, nil
@@ -147,10 +149,12 @@ func (s snapshot) scanFiles(ctx context.Context) (stats layerStats, err error) {
 
 		seen[file.Ino] = true
 		stats.inodes++
-		space := file.Blocks * 512
+		space := file.Blocks * 512 // Blocks counts units of 512 bytes
 		if file.Mode&unix.S_IFMT == unix.S_IFREG && file.Size > 0 {
 			const block = 4096
 			stats.bytes += file.Size
+			// Look for holes only in files that have all their space allocated, which excludes sparse files. Then round the
+			// space up to the file's size, so that a compressed file does not look truncated.
 			stats.hasHoles = stats.hasHoles || (space >= file.Size && hasHole(path, file.Size))
 			space = max(space, (file.Size+block-1)/block*block)
 		}

@@ -33,6 +33,7 @@ func findProcesses(program, argument string) (pids []int) {
 func watchExit(ctx context.Context, pid int) <-chan struct{} {
 	exited := make(chan struct{})
 	fd, err := unix.PidfdOpen(pid, 0)
+	// Treat a process that cannot be opened as gone.
 	if err != nil {
 		close(exited)
 		return exited
@@ -41,6 +42,7 @@ func watchExit(ctx context.Context, pid int) <-chan struct{} {
 	go func() { // runs until the process exits or ctx is canceled
 		defer unix.Close(fd)
 		for ctx.Err() == nil {
+			// A pidfd becomes readable when its process exits. Wake up every 50 ms to check ctx.
 			if n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 50); n > 0 {
 				close(exited)
 				return

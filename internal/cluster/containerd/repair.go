@@ -38,9 +38,10 @@ func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth 
 	return ref, nil
 }
 
-// syncNewLayers syncs the layers that lack syncedLabel to disk, and labels them if the older layers have been checked.
+// syncNewLayers syncs new layers to disk. It sets syncedLabel on them only if the last RemoveCorruptImages has
+// succeeded.
 func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
-	if !d.layersChecked { // a label could hide corruption in an older layer
+	if !d.layersChecked { // an unlabeled layer may be an old, corrupt one
 		return atomicfile.SyncFilesystem(d.paths.root)
 	}
 
@@ -49,6 +50,7 @@ func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
 		if !s.isLayer() || s.isSynced() {
 			continue
 		}
+		// Skip layers that containerd has removed in the meantime.
 		stats, err := s.scanFiles(ctx)
 		if err == nil {
 			unsynced[s] = stats
@@ -107,8 +109,8 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 	return found, nil
 }
 
-// checkLayers verifies the named layers and all layers without syncedLabel. It returns the corrupt ones, and syncs and
-// labels the intact ones.
+// checkLayers verifies the requested layers and all layers without syncedLabel. It returns the corrupt ones, and syncs
+// and labels the intact ones.
 func (d *Daemon) checkLayers(
 	ctx context.Context, all []snapshot, requested map[string]bool,
 ) (damaged []snapshot, err error) {
@@ -125,6 +127,7 @@ func (d *Daemon) checkLayers(
 			intact, err = s.isIntact(ctx, stats)
 		}
 
+		// A layer with missing files counts as damaged. One that containerd has removed (gRPC NotFound) is ignored.
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			errs = append(errs, ignoreNotFound(err))
@@ -221,6 +224,7 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 		return err // an image without its layers would never be pulled again
 	}
 
+	// A writable snapshot has the ID of its container or sandbox as its name.
 	containers, err := runtime.ListContainers(ctx, nil)
 	errs = append(errs, err)
 	for _, c := range containers {
