@@ -35,6 +35,7 @@ func Main(m *testing.M) {
 		os.Exit(m.Run())
 	}
 
+	// This is the re-executed child, which is already in the new namespaces.
 	if os.Getenv(inNamespaceEnv) != "" {
 		if err := setUpNamespaces(); err != nil {
 			panic(err)
@@ -56,7 +57,7 @@ func Main(m *testing.M) {
 	err := cmd.Run()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
-		os.Exit(max(1, exit.ExitCode()))
+		os.Exit(max(1, exit.ExitCode())) // ExitCode is -1 after a signal
 	}
 	if err != nil {
 		panic(err)
