@@ -54,6 +54,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		return message
 	}
 
+	// By default, repeat the first request of a pull, which resolves the image's name.
 	p := probe{method: http.MethodHead, object: "manifests/" + cmp.Or(digest, tag), login: login}
 	p.registry, p.repository, _ = strings.Cut(repository, "/")
 	settings := d.settingsOf(p.registry)
@@ -63,6 +64,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 	action := "resolve the image"
 	countsAsPull := false
+	// If the message names a digest, a later download has failed, so repeat that one instead.
 	if failed := failedDownloadPattern.FindStringSubmatch(message); failed != nil {
 		kind := "blob"
 		if failed[1] == "/manifests/" {
@@ -80,6 +82,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		return message
 	}
 
+	// Try the hosts in containerd's order. If one serves the object, there is no better cause to report.
 	var causes []string
 	var unchecked string
 	missingEverywhere := p.method == http.MethodHead // stays true if the image really does not exist
@@ -104,6 +107,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		}
 	}
 
+	// If every host answers 404, containerd's "not found" is correct.
 	if missingEverywhere || len(causes) == 0 {
 		return message + unchecked
 	}
@@ -113,6 +117,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 // settingsOf returns the settings that containerd uses for a registry, such as docker.io.
 func (d *HostsDir) settingsOf(name string) registry {
 	dirNames := []string{name} // in containerd's lookup order
+	// For host:port, containerd first tries the directory host_port_.
 	if i := strings.LastIndexByte(name, ':'); i > 0 {
 		dirNames = []string{name[:i] + "_" + name[i+1:] + "_", name}
 	}
@@ -149,8 +154,9 @@ func (d *HostsDir) recordReceived(digest string) {
 	d.receivedAt[digest] = time.Now()
 }
 
-// describeError names the host that failed, which may be a redirect target or a token server. It omits URLs and error
-// pages, because they may contain tokens. cause is empty for an error that containerd might not have hit.
+// describeError returns a failure's cause and HTTP status. The cause names the host that failed, which may be a
+// redirect target or a token server. It omits URLs and error pages, because they may contain tokens. It is empty for
+// other errors than an HTTP refusal or a failed connection, because containerd might not have hit those.
 func describeError(err error) (cause string, status int) {
 	if refused, ok := errors.AsType[*transport.Error](err); ok {
 		status = refused.StatusCode

@@ -73,6 +73,7 @@ func readRegistries(source string) map[string]registry {
 		registries[defaultDirName] = registry{err: err}
 	}
 
+	// A hosts.toml or a certificate directly in source is probably a mistake. Prefer to report the hosts.toml.
 	var misplaced error
 	for _, entry := range entries {
 		name := entry.Name()
@@ -90,7 +91,7 @@ func readRegistries(source string) map[string]registry {
 		}
 	}
 
-	if misplaced != nil && len(registries) == 0 { // next to registry directories, the file may be a shared CA
+	if misplaced != nil && len(registries) == 0 { // beside registry directories, such a file may be a shared CA
 		registries[defaultDirName] = registry{err: misplaced}
 	}
 	return registries

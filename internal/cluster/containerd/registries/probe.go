@@ -52,6 +52,7 @@ func (p probe) requestURL(h host) (*url.URL, error) {
 	}
 
 	u := &url.URL{Scheme: base.Scheme, Host: base.Host, Path: path.Join("/", base.Path, p.repository, p.object)}
+	// The parameter ns tells a mirror which registry the image is from.
 	if u.Host != origin {
 		u.RawQuery = "ns=" + url.QueryEscape(p.registry)
 	}
@@ -95,11 +96,13 @@ func (p probe) send(ctx context.Context, h host) error {
 	client := &http.Client{Transport: inner}
 	request := &http.Request{Method: p.method, URL: u, Header: http.Header{"Accept": {string(acceptedMediaTypes)}}}
 	response, err := client.Do(request.Clone(ctx))
+	// For localhost, fall back to plain HTTP if the server speaks no TLS, or if the default HTTPS port fails.
 	if isLocalhost && (errors.Is(err, http.ErrSchemeMismatch) || (err != nil && u.Port() == "")) {
 		u.Scheme = "http"
 		response, err = client.Do(request.Clone(ctx))
 	}
 
+	// Answer an authentication challenge, and try once more.
 	if err == nil && response.StatusCode == http.StatusUnauthorized {
 		client.Transport, err = p.authorize(ctx, inner, response)
 		if err != nil {
@@ -131,6 +134,7 @@ func (p probe) authorize(
 		return nil, err
 	}
 
+	// The token server (realm) gets the login and the configured headers only if the host itself sent the challenge.
 	tokenTransport := headerTransport{next: inner.next}
 	if !inner.isSameServer(refusal.Request.URL) { // never send credentials to a redirect target
 		p.login = authn.Basic{}

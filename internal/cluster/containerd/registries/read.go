@@ -25,11 +25,10 @@ import (
 
 // registry holds the settings from one registry's directory.
 type registry struct {
-	hosts  []host // in the order in which they are tried
-	server host   // tried last; without a URL, it is the registry itself
-	err    error  // why the directory cannot be used
-	// warnings about settings that have no effect
-	ignored []error
+	hosts   []host  // in the order in which they are tried
+	server  host    // tried last; without a URL, it is the registry itself
+	err     error   // why the directory cannot be used
+	ignored []error // warnings about settings that have no effect
 }
 
 // host holds the settings of one host in hosts.toml.
@@ -89,6 +88,7 @@ func asList(data any) []any {
 func readRegistryDir(dir string) (r registry) {
 	file := filepath.Join(dir, hostsFile)
 	text, err := readText(file)
+	// Without a hosts.toml, the directory may still hold certificates. Messages then name the directory.
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, statErr := os.Lstat(file); statErr != nil { // a dangling symlink stays an error
 			file = dir
@@ -140,9 +140,10 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 
 	r.server = file.host
 	r.server.url = file.Server
-	for _, key := range meta.Keys() { // in the order of the file
+	// Walk the keys in the file's order, because that is the order in which hosts are tried.
+	for _, key := range meta.Keys() {
 		last := len(key) - 1
-		isHeaderKey := key[last] == "header" && last%2 == 0 // at the top level, or host.URL.header
+		isHeaderKey := key[last] == "header" && last%2 == 0 // the key is header or host.URL.header
 		if isHeaderKey && meta.Type(key...) != "Hash" {
 			return nil, fmt.Errorf("%s must be a table of names and values", key) // package toml would drop it silently
 		}
@@ -157,6 +158,7 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 			continue
 		}
 
+		// Each setting of a host has its own key. Deleting the host from the map adds it only once.
 		if h, ok := file.Hosts[key[1]]; ok {
 			h.url = key[1]
 			if h.url == "" {
@@ -167,6 +169,7 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 		}
 	}
 
+	// TOML splits an unquoted host name at its dots, so [host.example.com] shows up as an unknown subtable.
 	for _, key := range meta.Undecoded() {
 		isHostSubtable := len(key) > 2 && key[0] == "host" && meta.Type(key...) == "Hash"
 		if isHostSubtable && !strings.ContainsAny(key[1], ".:") {
@@ -189,7 +192,7 @@ func (h *host) addDockerFiles(dir string) error {
 		case filepath.Ext(name) == ".cert":
 			key := strings.TrimSuffix(name, ".cert") + ".key"
 			if _, err := os.Stat(filepath.Join(dir, key)); err != nil {
-				key = name
+				key = name // the certificate file must then contain the key too
 			}
 			h.Client = append(h.Client, [2]string{name, key})
 		}
@@ -239,7 +242,7 @@ func (h *host) loadFiles(dir string) error {
 
 	for i, c := range h.Capabilities {
 		if strings.EqualFold(c, "referrers") { // older versions of containerd reject it
-			h.Capabilities[i] = "push" // pulls need neither, and an empty list would mean all
+			h.Capabilities[i] = "push" // a harmless stand-in: dropping it could empty the list, which means all
 		}
 	}
 

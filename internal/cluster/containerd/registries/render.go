@@ -15,6 +15,7 @@ func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 		Capabilities: []string{"pull", "resolve"},
 		Header:       map[string]stringList{"authorization": {d.MirrorAuth}},
 	}
+	// With invalid settings, make the mirror the only server, so that no pull reaches the real registry.
 	if r.err != nil {
 		r = registry{server: mirror}
 	}
@@ -24,6 +25,7 @@ func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 
 	files := map[string][]byte{}
 	var b strings.Builder
+	// write appends a host's settings to b. A host with CAs also gets its own bundle file.
 	write := func(prefix string, h host) {
 		if len(h.caPEM) > 0 {
 			h.CA = stringList{fmt.Sprintf("ca-%d.pem", len(files))}
