@@ -105,6 +105,7 @@ func (b *builder) run(ctx context.Context) error {
 	if err := errors.Join(b.errs...); err != nil {
 		return fmt.Errorf("make the controllers: %w", err)
 	}
+	// All constructors have finished, so their event handlers may run now; see deferringFactory.
 	if err := b.informers.gate.open(); err != nil {
 		return fmt.Errorf("add the controllers' handlers: %w", err)
 	}
@@ -122,7 +123,7 @@ func (b *builder) run(ctx context.Context) error {
 
 func newBuilder(cfg Config) (*builder, error) {
 	api := rest.CopyConfig(cfg.RESTConfig)
-	api.QPS = -1
+	api.QPS = -1 // no client-side rate limit
 	api.UserAgent = "kube-controller-manager"
 	cfg.RESTConfig = api
 
@@ -191,6 +192,7 @@ func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer
 func (b *builder) buildWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
 	build func(*builder, context.Context)) {
 	b.addWhenNeeded(name, needs, func(ctx context.Context) {
+		// The child shares the clients and informers, but has its own gate and its own list of controllers.
 		child := *b
 		child.informers.gate = &handlerGate{}
 		child.controllers = nil

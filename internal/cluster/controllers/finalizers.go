@@ -69,6 +69,7 @@ func finalizerPatch(s *corev1.Service) string {
 }
 
 func (f finalizerController) run(ctx context.Context) {
+	// Shut the queue down when ctx ends, which makes Get return.
 	defer context.AfterFunc(ctx, f.queue.ShutDown)()
 
 	for {

@@ -12,7 +12,7 @@ import (
 
 // heartbeatInformer gives the node lifecycle controller Leases whose renewal times never decrease. The controller
 // counts a renewal only if its time is later than all earlier ones, so setting the clock back would make every Node
-// unreachable. It uses these times for nothing else.
+// unreachable. The controller only compares these times, so they can be synthetic.
 type heartbeatInformer struct {
 	informers.LeaseInformer
 	renewals *renewalCounter
@@ -40,7 +40,7 @@ type heartbeatGetter struct {
 func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
 	var synthetic coordinationv1.Lease
 	lease, err := g.LeaseNamespaceLister.Get(name)
-	if err == nil { // a missing Lease can count as overdue too
+	if err == nil { // continue without a Lease too, because its Node may be known to be alive
 		synthetic = *lease
 	}
 
