@@ -49,12 +49,14 @@ func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api re
 
 	_, err := crds.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{
 		AddFunc: func(obj any, isInInitialList bool) {
+			// Installer.Seed has created the class for a CRD that existed at the start.
 			if !isInInitialList {
 				create(obj)
 			}
 		},
 		UpdateFunc: func(oldObj, obj any) {
 			old := oldObj.(*apiextensionsv1.CustomResourceDefinition)
+			// The CRD has just become established, or was deleted and created again.
 			if !isEstablishedClassCRD(old) || old.UID != obj.(metav1.Object).GetUID() {
 				create(obj)
 			}

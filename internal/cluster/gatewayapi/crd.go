@@ -124,8 +124,8 @@ func (d *rawCRD) markEstablished(old *rawCRD) {
 	}
 
 	metav1.SetMetaDataAnnotation(&d.ObjectMeta, installedAnnotation, strconv.FormatInt(d.Generation, 10))
-	// minato owns only its annotation, so a server-side apply has no conflict. Without any entry, the API would give
-	// all fields to a manager named before-first-apply.
+	// Let minato own only its annotation, so that a user's server-side apply has no conflicts. Without any entry, the API
+	// server would assign all fields to a manager named before-first-apply.
 	d.ManagedFields = []metav1.ManagedFieldsEntry{{
 		Manager:    fieldManager,
 		Operation:  metav1.ManagedFieldsOperationUpdate,

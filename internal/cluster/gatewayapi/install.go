@@ -97,7 +97,8 @@ func (i Installer) installCRDs(s *store) error {
 		switch {
 		case old == nil && !allManaged:
 			continue
-		case old == nil:
+		case old == nil: // install the missing CRD
+		// the user's, or up to date
 		case !old.isManaged() || !old.isOlderThan(crd.Annotations[consts.BundleVersionAnnotation]):
 			continue
 		case !crd.canReplace(old):
@@ -127,6 +128,7 @@ func (i Installer) uninstall(ctx context.Context, s *store) error {
 		if err != nil {
 			return err
 		}
+		// minato's own unchanged GatewayClass does not count as a use, and is deleted too.
 		if plural == gatewayClassPlural && s.class != nil && s.class.Spec == defaultClass("").Spec {
 			objects.Count--
 			deletes = append(deletes, clientv3.OpDelete(s.classKey()))
