@@ -30,19 +30,20 @@ func newDecompressor(r *bufio.Reader) (io.ReadCloser, error) {
 	}
 
 	switch {
-	case hasMagic(0, "\x1f\x8b"):
+	case hasMagic(0, "\x1f\x8b"): // gzip
 		return gzip.NewReader(r)
-	case hasMagic(0, "\x28\xb5\x2f\xfd"), hasMagic(1, "\x2a\x4d\x18"): // pzstd begins with a skippable frame
+	// zstd, or the skippable frame that pzstd starts with
+	case hasMagic(0, "\x28\xb5\x2f\xfd"), hasMagic(1, "\x2a\x4d\x18"):
 		// Allow the 2 GiB window that `zstd --long=31` uses.
 		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(1<<31))
 		if err != nil {
 			return nil, err
 		}
 		return z.IOReadCloser(), nil
-	case hasMagic(0, "\xfd7zXZ\x00"):
+	case hasMagic(0, "\xfd7zXZ\x00"): // xz
 		z, err := xz.NewReader(r)
 		return io.NopCloser(z), err
-	case hasMagic(0, "BZh") && hasMagic(4, "1AY&SY"):
+	case hasMagic(0, "BZh") && hasMagic(4, "1AY&SY"): // bzip2
 		return io.NopCloser(bzip2.NewReader(r)), nil
 	}
 	return nil, nil

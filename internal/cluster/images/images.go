@@ -117,8 +117,8 @@ func (s *Store) List() ([]Image, error) {
 	return list, nil
 }
 
-// tagImage points ref at the manifest or index desc. Clients push the manifests of an index by digest before the index
-// itself, so it also drops those entries, which are no longer needed.
+// tagImage points ref at the manifest or index desc. It also drops the separate entries of an index's manifests, which
+// clients push by digest before the index itself.
 func (s *Store) tagImage(ref string, desc v1.Descriptor) (Image, error) {
 	fullRef, err := NormalizeRef(ref)
 	if err != nil {

@@ -53,6 +53,7 @@ func (s *Store) loadArchive(ctx context.Context, file string) ([]Image, error) {
 		return nil, err
 	}
 
+	// Prefer Docker's format. If its manifest is unusable, the archive may still be an OCI layout.
 	if isDocker {
 		manifest, err := tarball.LoadManifest(open)
 		if err == nil && len(manifest) > 0 {
@@ -231,6 +232,7 @@ func (s *Store) importOCIBlobs(ctx context.Context, file string) (*v1.IndexManif
 // checkComplete returns an error if a blob of an image is missing. An index needs only one complete image, because
 // archives often contain a multi-platform index but the image of only one platform.
 func (s *Store) checkComplete(desc v1.Descriptor) error {
+	// A blob with URLs is downloaded from there, and need not be in the archive.
 	if !s.blobs.hasBlob(desc.Digest) && len(desc.URLs) == 0 {
 		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", desc.Digest.Algorithm, desc.Digest.Hex)
 	}
@@ -248,6 +250,7 @@ func (s *Store) checkComplete(desc v1.Descriptor) error {
 		return fmt.Errorf("read the manifest %s: %w", desc.Digest, err)
 	}
 
+	// An index is complete with its first complete image. An image is incomplete with its first missing part.
 	isIndex := desc.MediaType.IsIndex()
 	for _, part := range parts {
 		err = s.checkComplete(part)

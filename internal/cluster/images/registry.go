@@ -98,6 +98,7 @@ func (rg *Registry) continueUpload(w http.ResponseWriter, r *http.Request, targe
 		return nil
 
 	case http.MethodPatch, http.MethodPut:
+		// A chunk must start exactly where the upload ends.
 		chunkRange := r.Header.Get("Content-Range")
 		if chunkRange != "" && !strings.HasPrefix(chunkRange, strconv.FormatInt(size, 10)+"-") {
 			setUploadHeaders(w, target, size)

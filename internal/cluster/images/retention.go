@@ -21,7 +21,7 @@ func (s *Store) PinnedRefs() (map[string]bool, error) {
 		if strings.HasPrefix(ref, "localhost:") { // a pushed image, see Registry.Host
 			image := Image{Ref: ref, Digest: desc.Digest.String()}
 			repository, _, _ := strings.Cut(image.DigestRef(), "@")
-			delete(pinned, newestByRepository[repository])
+			delete(pinned, newestByRepository[repository]) // unpin the previous push
 			newestByRepository[repository] = ref
 		}
 		pinned[ref] = true

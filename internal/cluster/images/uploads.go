@@ -163,6 +163,7 @@ func (s *Store) addPushedImage(
 
 	// Check before moving anything: a rejected manifest must leave the pending blobs for the client's next attempt.
 	for _, part := range children {
+		// A blob with URLs is downloaded from there, and an index may lack manifests.
 		isOptional := isManifest(part) || len(part.URLs) > 0
 		if !isOptional && !s.pendingBlobs.hasBlob(part.Digest) && !s.blobs.hasBlob(part.Digest) {
 			return Image{}, fmt.Errorf("%w: %s", errManifestBlobUnknown, part.Digest)
@@ -177,6 +178,7 @@ func (s *Store) addPushedImage(
 		return Image{}, fmt.Errorf("%w: the manifest is %s, not %s", errDigestInvalid, desc.Digest, digest)
 	}
 
+	// A blob that is not pending is already in the store, or optional.
 	for _, part := range children {
 		err := os.Rename(s.pendingBlobs.blobPath(part.Digest), s.blobs.blobPath(part.Digest))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
