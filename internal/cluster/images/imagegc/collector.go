@@ -163,6 +163,7 @@ func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused
 		used[container.GetImage().GetImage()] = true
 	}
 
+	// Rebuild the records, which drops those of images that are gone.
 	previous := c.recordsByID
 	c.recordsByID = make(map[string]imageRecord, len(images))
 	for _, image := range images {

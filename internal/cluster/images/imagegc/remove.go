@@ -60,13 +60,13 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	switch {
 	case image == nil && len(storeRefs) == 0:
 		return nil, fmt.Errorf("there is no image %s; `minato image list` shows the loaded ones", ref)
-	case image == nil:
+	case image == nil: // only in the store
 		return storeRefs, r.Store.Remove(storeRefs)
-	case len(tags) > 1 && slices.Contains(tags, ref):
+	case len(tags) > 1 && slices.Contains(tags, ref): // one of several tags: the image stays
 		return []string{ref}, r.removeTag(ctx, ref)
 	case slices.Contains(tags, images.PauseImage):
 		return nil, errPauseImageRequired
-	case len(tags) > 1 && !force:
+	case len(tags) > 1 && !force: // named by ID or digest
 		return nil, fmt.Errorf("the image has the tags %s; remove them by name, or add --force", strings.Join(tags, ", "))
 	}
 
