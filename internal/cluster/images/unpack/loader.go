@@ -57,7 +57,7 @@ func (l *Loader) Run(ctx context.Context) error {
 }
 
 // unpackAndRepair unpacks the loaded images and verifies the images in refsToCheck. If corrupt images were removed from
-// the runtime, it unpacks all images in the store again.
+// the runtime, it unpacks all images in the store again. It calls OnLoad even after an error.
 func (l *Loader) unpackAndRepair(ctx context.Context, loaded []images.Image, refsToCheck []string) error {
 	err := PullImages(ctx, l.Runtime, loaded)
 	removed, checkErr := l.RemoveCorruptImages(ctx, refsToCheck)
