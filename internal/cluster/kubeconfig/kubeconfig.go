@@ -41,6 +41,7 @@ func Merge(file, name string, source []byte, uid, gid int) error {
 	config.Contexts[name] = &api.Context{Cluster: name, AuthInfo: name, Namespace: namespace}
 	config.CurrentContext = name
 
+	// Note which paths are missing before writing, so that only those change their owner.
 	var created []string
 	if !existed {
 		created = pathsToCreate(file)
