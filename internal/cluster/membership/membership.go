@@ -80,7 +80,7 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 		Ctx:                  ctx,
 		Client:               a.Client,
 		IgnoreAllDaemonSets:  true,
-		GracePeriodSeconds:   -1,
+		GracePeriodSeconds:   -1, // use each pod's own grace period
 		Timeout:              opts.Timeout,
 		EvictErrorRetryDelay: time.Second,
 		Out:                  opts.Out,
@@ -88,7 +88,8 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 	}
 
 	node, err := a.Client.CoreV1().Nodes().Get(ctx, opts.Node, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) { // the user has deleted the Node first
+	if apierrors.IsNotFound(err) {
+		// The user has already deleted the Node. Use a cordoned stand-in, so that its pods are still evicted.
 		node = &v1.Node{
 			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{v1.LabelHostname: opts.Node}},
 			Spec:       v1.NodeSpec{Unschedulable: true},
@@ -99,6 +100,7 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 		return fmt.Errorf("read the Node: %w", err)
 	}
 
+	// Check for data loss before changing anything.
 	if err := a.checkVolumes(ctx, opts, node); err != nil {
 		return err
 	}
@@ -111,6 +113,7 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 	}
 
 	pods, err := a.podsToEvict(helper, opts) // again, because the scheduler may have added some
+	// An unreachable kubelet never confirms a deletion, so stop waiting for each pod soon after evicting it.
 	if opts.NodeUnreachable {
 		helper.SkipWaitForDeleteTimeoutSeconds = 1
 		helper.GracePeriodSeconds = 1 // the wait counts from the end of the grace period
@@ -119,6 +122,7 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 		err = helper.DeleteOrEvictPods(pods)
 	}
 
+	// Check again, because a volume may have been created during the drain.
 	err = cmp.Or(err, a.checkVolumes(ctx, opts, node))
 	if err != nil {
 		return fmt.Errorf("node %s is not drained, and stays cordoned; repeat the command, or run "+
@@ -137,6 +141,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 		trial.Force = allowed.unmanaged
 		trial.DeleteEmptyDirData = allowed.emptyDir
 		list, errs := trial.GetPodsForDeletion(opts.Node)
+		// Unless everything is allowed, errs is expected: it names the pods that were left out.
 		if list == nil || (allowed.unmanaged && allowed.emptyDir && len(errs) > 0) {
 			return nil, fmt.Errorf("list the pods: %w", errors.Join(errs...))
 		}
@@ -148,6 +153,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 		return pods, err
 	}
 
+	// Each list leaves out one kind of pod, so a pod that is missing from a list is of that kind.
 	withController, controlledErr := evictable(allow{emptyDir: true})
 	withoutEmptyDir, statelessErr := evictable(allow{unmanaged: true})
 	onNode, listErr := a.listPodsOnNode(helper.Ctx, opts.Node)
@@ -156,7 +162,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 	}
 
 	var lost []string
-	var checked []v1.Pod // excludes pods that disappeared between the lists
+	var checked []v1.Pod // the pods in both lists; others have come or gone in between
 	for _, p := range onNode {
 		isIn := func(list []v1.Pod) bool {
 			return slices.ContainsFunc(list, func(other v1.Pod) bool { return other.UID == p.UID })
