@@ -35,6 +35,7 @@ func UnmountBelow(dirs ...string) error {
 
 	var errs []error
 	for _, m := range slices.Backward(mounts) {
+		// EINVAL means that it is no longer mounted.
 		if err := unix.Unmount(m.Mountpoint, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 			errs = append(errs, fmt.Errorf("unmount %s: %w", m.Mountpoint, err))
 		}
