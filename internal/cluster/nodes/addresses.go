@@ -25,10 +25,12 @@ func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 	if err != nil || existing.IsValid() {
 		return existing, err
 	}
+	// After a restart, continue after the highest address in use.
 	if !n.lastAllocated[family].IsValid() {
 		n.lastAllocated[family] = highest
 	}
 
+	// Adding the route allocates the address. EEXIST means that another pod has it.
 	for addr := range candidateAddrs(pods, n.lastAllocated[family]) {
 		r := ownRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: l.Attrs().Index, Src: n.Addrs[family].AsSlice()})
 		err := n.RouteAdd(&r)
@@ -44,8 +46,8 @@ func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("%w in %s", ErrPodCIDRExhausted, pods)
 }
 
-// scanPodRoutes reads the routes to pods. It returns the address behind a link, and the highest address behind any
-// link.
+// scanPodRoutes reads the routes to pods. It returns the address that is routed to l, if any, and the highest pod
+// address on any link. Without pods, highest is the first address of the range.
 func (n *node) scanPodRoutes(pods netip.Prefix, l netlink.Link) (existing, highest netip.Addr, err error) {
 	routes, err := n.listOwnRoutes()
 	if err != nil {

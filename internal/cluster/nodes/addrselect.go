@@ -27,8 +27,8 @@ type machineView struct {
 	physicalLinks []string // links that lead to other machines, with or without an address
 }
 
-// chooseNetwork returns the network for the node. The node stays on its interface, and waits while that has no address,
-// because another interface would not reach the machines that use the Services.
+// chooseNetwork returns the network for a Host node. The node stays on its interface, because another one would not
+// reach the machines that use the Services. If the node has to wait for an address, the error is ErrNoNetwork.
 func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetwork, error) {
 	current, hasCurrent := findNetwork(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
 	if p.Pinned {
@@ -39,10 +39,12 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 		return current, nil
 	}
 
-	// Consider only real networks, and among them those with the LoadBalancer IPs.
+	// Skip low-priority addresses, and virtual networks unless the node uses them already. Once the node has an address,
+	// prefer the networks that contain the LoadBalancer IPs.
 	hasLoadBalancerIP := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
 	candidates := filterNetworks(m.networks, func(n MachineNetwork) bool {
-		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && hasLoadBalancerIP(n)))
+		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface ||
+			(n.Addr.Addr() == p.Addr && hasLoadBalancerIP(n)))
 	})
 
 	withLoadBalancerIP := filterNetworks(candidates, hasLoadBalancerIP)
@@ -77,6 +79,8 @@ func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetw
 		return n, nil
 	}
 
+	// Nothing better was found. Keep the current address, wait for an interface to get one, or, at the first start on a
+	// machine without physical links, accept a virtual network.
 	switch hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(candidates)); {
 	case hasCurrent && (linkExists || len(candidates) == 0 || hasUnaddressedLink):
 		return current, nil // until a better address appears
@@ -120,6 +124,7 @@ func (m machineView) defaultRouteNetwork(networks []MachineNetwork) (MachineNetw
 		usable := filterNetworks(networks, func(n MachineNetwork) bool {
 			return n.Interface == route.link && (!route.source.IsValid() || route.source == n.Addr.Addr())
 		})
+		// An interface may have several addresses. Prefer the one in the gateway's network.
 		if n, ok := findNetwork(usable, func(n MachineNetwork) bool { return n.Addr.Contains(route.gateway) }); ok {
 			return n, true
 		}

@@ -138,6 +138,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	}
 
 	result := AttachResult{IfName: req.IfName, MAC: podEnd.Attrs().HardwareAddr.String()}
+	// Allocate one address per IP family, which also adds the node's route to the pod.
 	for i, f := range n.families {
 		addr, err := n.allocatePodAddr(i, nodeEnd)
 		if err != nil {
@@ -168,7 +169,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	return result, nil
 }
 
-// configurePodLink sets the addresses and routes at the pod's end of a veth pair. near is the node's end.
+// configurePodLink sets the addresses and default routes on link, the pod's end of a veth pair.
 func (pod *nsHandle) configurePodLink(link, nodeEnd netlink.Link, r AttachResult) error {
 	if err := pod.setAddresses(link, r.Addrs); err != nil {
 		return err
@@ -177,6 +178,7 @@ func (pod *nsHandle) configurePodLink(link, nodeEnd netlink.Link, r AttachResult
 		return err
 	}
 
+	// No interface has the gateway's address, so it needs a static neighbour entry and an on-link route.
 	for _, gw := range r.Gateways {
 		if err := setNeighbour(pod, link, gw, nodeEnd); err != nil {
 			return err

@@ -30,6 +30,7 @@ type requiredFlow struct {
 // requiredFlows returns the connections that the cluster needs across a boundary. It omits those to the outside while
 // the machine is offline.
 func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
+	// A made-up pod interface stands for all pods of a Host node. With virtual nodes, the host's link is used instead.
 	clusterLink := ruleeval.Link{Name: podLinkName(""), Index: math.MaxInt32}
 	clusterRange := b.NodeCIDR
 	apiAddr := b.HostAddr
@@ -74,12 +75,21 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 		}
 	}
 
+	// Virtual nodes need only one more flow. A Host node's kubelet, pods and DNS are behind the host's firewall too.
 	if b.hostNode == nil {
-		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{Hook: nfnl.Output, Out: clusterLink, Dst: clusterRange})
+		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{
+			Hook: nfnl.Output,
+			Out:  clusterLink,
+			Dst:  clusterRange,
+		})
 		return flows, nil
 	}
 
-	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{Hook: nfnl.Output, Out: clusterLink, Dst: clusterRange})
+	add(HostToNodes, "probes and Ingresses do not reach pods", ruleeval.Packet{
+		Hook: nfnl.Output,
+		Out:  clusterLink,
+		Dst:  clusterRange,
+	})
 	add(HostToKubelet, "`kubectl logs` and `exec` do not reach the kubelet", ruleeval.Packet{
 		Hook: nfnl.Input,
 		In:   ruleeval.Link{Name: "lo", Index: loopbackIndex},
@@ -212,12 +222,14 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 	var place string
 	var problems []string
 	for _, flow := range flows {
+		// Check both directions. Reply turns the input hook into output, but not output into input.
 		packets := []ruleeval.Packet{flow.firstPacket, flow.firstPacket.Reply()}
 		if flow.firstPacket.Hook == nfnl.Output {
 			packets[1].Hook = nfnl.Input
 		}
 
 		for _, p := range packets {
+			// Skip packets that do not pass this chain, and paths that are already known to be blocked.
 			if p.Hook != ch.Hook || problem.BlockedPaths&flow.path != 0 {
 				continue
 			}
@@ -264,6 +276,7 @@ func (b boundary) fixCommands(ch nfnl.Chain, blocked TrafficPath) string {
 		return b.firewalldFix
 	}
 	traffic := b.trafficAtHook(ch.Hook)
+	// The API reaches the kubelet over loopback, which trafficAtHook does not cover.
 	if blocked&HostToKubelet != 0 && ch.Hook == nfnl.Input {
 		traffic = append(traffic, trafficMatch{in: "lo"})
 	} else if blocked&HostToKubelet != 0 {

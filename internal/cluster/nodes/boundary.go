@@ -25,8 +25,7 @@ type boundary struct {
 	nodePodCIDRs []netip.Prefix
 	firewalldFix string // the commands that open firewalld
 	addrs        *clusterAddrs
-	// nil with virtual nodes
-	hostNode *hostNodeInfo
+	hostNode     *hostNodeInfo // nil with virtual nodes
 }
 
 // hostNodeInfo describes a Host node. There is no virtual LAN then, so the boundary is at the pods' interfaces.

@@ -102,9 +102,11 @@ func classifyEvent(m syscall.NetlinkMessage, isRelevant func(netip.Prefix) bool)
 			break
 		}
 		dst, _ := netip.AddrFromSlice(nfnl.Attr(m.Data[unix.SizeofRtMsg:], unix.RTA_DST))
-		if m.Data[7] == unix.RTN_LOCAL && !(dst.Is6() && dst.IsLinkLocalUnicast()) { // see localAddrMatcher
+		// Local routes define the machine's own addresses for localAddrMatcher.
+		if m.Data[7] == unix.RTN_LOCAL && !(dst.Is6() && dst.IsLinkLocalUnicast()) {
 			return addressesChanged
 		}
+		// Count default routes, which have no destination, our own routes, and those that isRelevant accepts.
 		if !dst.IsValid() || m.Data[5] == byte(routeProtocol) || isRelevant(netip.PrefixFrom(dst, int(m.Data[1]))) {
 			return routesChanged
 		}

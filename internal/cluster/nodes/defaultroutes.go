@@ -24,6 +24,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 		return comparePrefixes(toPrefix(a.Dst), toPrefix(b.Dst))
 	})
 
+	// Add up how much of the internet each group covers. The sort puts a nested route after the one that contains it.
 	lastOuter := map[routeGroup]netip.Prefix{}
 	covered := map[routeGroup]float64{}
 	nested := make([]bool, len(routes))
@@ -38,7 +39,7 @@ func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
 	}
 
 	for i, r := range routes {
-		const widestPrivate = 7 // fc00::/7
+		const widestPrivate = 7 // fc00::/7; a wider route cannot lead to a private network
 		bits := toPrefix(r.Dst).Bits()
 		groupIsDefault := covered[routeGroup{r.Family, r.Table, r.LinkIndex}] >= 0.5
 		if bits <= 1 || (groupIsDefault && (!nested[i] || bits < widestPrivate)) {
@@ -75,6 +76,7 @@ func subtractPrefixes(ranges, holes []netip.Prefix) (rest []netip.Prefix) {
 		case !slices.ContainsFunc(holes, p.Overlaps):
 			rest = append(rest, p)
 		case !slices.ContainsFunc(holes, covers):
+			// A hole lies inside p, so split p and recurse. Setting the first host bit gives the upper half.
 			upper := p.Addr().AsSlice()
 			upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 			middle, _ := netip.AddrFromSlice(upper)

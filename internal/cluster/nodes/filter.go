@@ -19,8 +19,8 @@ import (
 //	between other networks everything if the host forwarded already; otherwise only packets from or to a network that
 //	                       the host itself makes, for containers, virtual machines or a tunnel
 
-// guestKinds are the kinds of links that lead to networks which the host itself makes, for containers, virtual machines
-// or a tunnel. Hardware has no kind, and VLANs, bonds and the like count as hardware.
+// guestKinds are the kinds of links that lead to guest networks: those that the host creates for containers, virtual
+// machines or a tunnel. VLANs, bonds and the like count as hardware, and are not listed.
 var guestKinds = []string{"bridge", "tun", "wireguard", "ovpn"}
 
 const guestKindsSet = "guest-kinds"
@@ -48,6 +48,7 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 	}
 
 	err := h.commit(batch)
+	// After a failed commit, the tables still list the old addresses.
 	h.localAddrsChanged = h.localAddrsChanged && err != nil
 	return err
 }
@@ -66,6 +67,7 @@ func (h *host) hasTables() (bool, error) {
 
 // addFilterChains adds the packet filter. wasForwarding is true if the host forwarded packets before minato started.
 func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []string) {
+	// The first rule accepts all established traffic, so the loop adds rules only for new connections.
 	rules := []exprs{allOf(matchEstablished(), accept())}
 	for _, p := range b.forwardedTraffic() {
 		switch {
@@ -78,6 +80,7 @@ func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []
 		}
 	}
 
+	// Without LANAccess, keep other machines away from the nodes and from the host's address on the nodes' LAN.
 	if b.hostNode == nil && !b.lanAccess { // a Host node serves its whole network
 		rules = append(rules, allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink), drop()))
 		t.setChain("input", "filter", nfnl.Input, 0,
@@ -87,6 +90,7 @@ func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []
 			allOf(matchPrefix(nfnl.DestinationOffset(b.HostAddr), nfnl.Equal, singleIPPrefix(b.HostAddr)), drop()))
 	}
 
+	// minato has turned forwarding on, so it must keep the host from routing between its other networks.
 	if !wasForwarding {
 		t.addNameSet(guestKindsSet, guestKinds)
 		rules = append(rules, transitRules(outside)...)
@@ -163,6 +167,7 @@ func outsideLinks(host *nsHandle) (names []string, err error) {
 		return nil, err
 	}
 
+	// Collect the indexes of links with a default route, and of bridges with a network card as a port.
 	outside := map[int]bool{}
 	defaults, _ := splitDefaults(routes)
 	for _, r := range defaults {

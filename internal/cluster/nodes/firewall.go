@@ -23,8 +23,8 @@ type firewall struct {
 	boundaries []boundary
 }
 
-// The filter table of iptables and its chains, as iptables-nft creates them. Docker keeps DOCKER-USER free for the
-// rules of others.
+// The filter table of iptables and its chains, as iptables-nft creates them. Docker reserves DOCKER-USER for other
+// programs' rules.
 const (
 	filterTable  = "filter"
 	forwardChain = "FORWARD"
@@ -52,6 +52,7 @@ func (w firewall) chainOpenings() (openings []chainOpening, err error) {
 			return nil, err
 		}
 
+		// Prefer Docker's chain for user rules, but only if FORWARD really jumps to it.
 		forward := forwardChain
 		if hasChain(chains, dockerChain) && hasChain(chains, forwardChain) {
 			rules, err := w.nft.Rules(b.nftFamily(), filterTable, forwardChain)
@@ -102,6 +103,7 @@ func (w firewall) insertRules() error {
 	}
 
 	for _, o := range openings {
+		// Each rule is inserted at the top, so go backward to keep their order.
 		for _, p := range slices.Backward(o.traffic) {
 			b.InsertRule(nfnl.Rule{
 				Family:  o.family,
@@ -178,12 +180,12 @@ func ruleComment(r nfnl.Rule) string {
 // foreignFirewallNotices returns a notice for each firewall that only the user may change, with the commands that open
 // it for the nodes.
 func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
-	firewalldRejects := false // firewalld rejects cluster traffic, so the user has not opened it yet
+	firewalldRejects := false // firewalld needs a notice only while it rejects cluster traffic
 	h := &host{nsHandle: w.nsHandle, instance: w.instance, boundaries: w.boundaries}
 	err = h.forEachBlockingChain(func(_ boundary, ch nfnl.Chain, _ HostProblem) {
 		firewalldRejects = firewalldRejects || isFirewalld(ch.Table)
 	})
-	firewalldRejects = firewalldRejects || err != nil // its rules may be changing just now
+	firewalldRejects = firewalldRejects || err != nil // if the check failed, assume the worst: the rules may be changing
 
 	var families []nfnl.Family
 	for _, b := range w.boundaries {

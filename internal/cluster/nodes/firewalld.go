@@ -12,8 +12,8 @@ import (
 // isFirewalld reports whether a table is firewalld's, including the temporary one during a reload.
 func isFirewalld(table string) bool { return table == "firewalld" || table == "firewalld_policy_drop" }
 
-// firewallCmd returns commands that change firewalld's saved configuration and load it. A reload undoes any other
-// change, and newer versions let no other program write their table.
+// firewallCmd returns commands that change firewalld's permanent configuration and reload it. Runtime changes would be
+// lost at the next reload, and newer versions of firewalld do not let other programs write their table.
 func firewallCmd(changes ...string) (cmds string) {
 	for _, change := range changes {
 		cmds += "firewall-cmd --permanent " + change + "; "
@@ -44,7 +44,8 @@ func firewalldOpenCommands(c Config) string {
 			}
 			rules += fmt.Sprintf(" --add-rich-rule='rule family=%s destination address=%s accept'", family, f.NodeCIDR)
 		}
-		// The commands must be safe to run twice, and each accepts only one kind of change.
+		// Create the policy only if it is missing, so that the commands can run twice. firewall-cmd accepts only one kind of
+		// change per call.
 		create := "--path-policy=" + link + " >/dev/null 2>&1 || firewall-cmd --permanent --new-policy=" + link
 		changes = append(changes, create, policy+" --add-ingress-zone=ANY", policy+" --add-egress-zone=trusted",
 			policy+rules)

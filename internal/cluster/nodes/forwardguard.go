@@ -21,11 +21,11 @@ import (
 // also records the host's original state, for the next Up or Delete.
 
 const (
-	// guardTable has the prefix of an instance's table, so that earlier releases respect it too. It cannot collide with
-	// one, because instance names have no underscore.
+	// guardTable has the prefix of an instance's table, so that earlier releases take it for a running instance and leave
+	// forwarding on. The name cannot collide, because instance names have no underscore.
 	guardTable = "minato-ip_forward"
 
-	// These record the originalState. The table's comment, which earlier releases read, is too short for it.
+	// This set and this chain store the originalState in the guard table. The table's comment is too short for that.
 	earlierLinksSet = "earlier-links"
 	sysctlsChain    = "original-sysctls" // has no hook; each rule has a parameter in its comment
 )
@@ -163,6 +163,7 @@ func (f forwarding) readGuard(ipv6 bool) (original originalState, found bool, er
 		original.sysctls = append(original.sysctls, decodeSysctls(rule.Comment)...)
 	}
 
+	// Elements calls restart if it has to read the set again from the start.
 	restart := func() { original.links = nil }
 	err = f.nft.Elements(tableFamily(ipv6), guardTable, earlierLinksSet, restart, func(e nfnl.Element) {
 		original.links = append(original.links, string(bytes.TrimRight(e.Key, "\x00")))
@@ -213,8 +214,8 @@ func guardNotice(ipv6 bool, dependents []guestNetwork, original originalState) *
 	}
 }
 
-// offNotice tells the user that forwarding is off again. It names the older guest networks, whose programs may have
-// restarted while forwarding was on.
+// offNotice tells the user that forwarding is off again. It names the guest networks that existed before, because their
+// programs may have restarted since and now rely on forwarding.
 func offNotice(ipv6 bool, guests []guestNetwork) *Notice {
 	if len(guests) == 0 {
 		return nil

@@ -49,8 +49,8 @@ func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
 	return on, err
 }
 
-// recordOriginal writes the host's original state into the journal, unless an earlier Up has. The journal gets no
-// parameters if the host forwards anyway. outside holds the names from outsideLinks.
+// recordOriginal writes the host's original state into the journal, unless an earlier Up has done so. If the host
+// forwards without minato, no sysctls are recorded. outside holds the names from outsideLinks.
 func (f forwarding) recordOriginal(j *journal, boundaries []boundary, outside []string) error {
 	if len(j.Sysctls) > 0 {
 		return nil
@@ -98,6 +98,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 		return before, err
 	}
 
+	// Forwarding is on. If minato has left it on for a guest network, the guard table has the original values.
 	guarded, _, err := f.readGuard(ipv6)
 	return guarded.sysctls, err
 }
@@ -125,11 +126,13 @@ func (f forwarding) otherInstances(ipv6 bool) ([]nfnl.Table, error) {
 	}), err
 }
 
-// observeForwarding returns the parameters that change when a family's forwarding is turned on, with their values in
-// the namespace of the calling thread. Turning it off again sets the forwarding of every link to 0 and, for IPv4,
-// accept_redirects of "all" to 1 (inet_forward_change in net/ipv4/devinet.c, dev_forward_change in
-// net/ipv6/addrconf.c). So parameters with other values are recorded too, except those of the instance's own link,
-// which will be deleted.
+// observeForwarding returns the sysctls to restore after a family's forwarding was turned on, with their current values
+// in the calling thread's namespace. It returns nil if forwarding is on already. It skips ownLink, which will be
+// deleted.
+//
+// Turning forwarding off resets the forwarding of every link to 0 and, for IPv4, accept_redirects of "all" to 1
+// (inet_forward_change in net/ipv4/devinet.c, dev_forward_change in net/ipv6/addrconf.c). So these are recorded too if
+// they have other values.
 func observeForwarding(ipv6 bool, ownLink string) ([]sysctlChange, error) {
 	forwarding := ipv4ForwardingSysctl
 	conf := "net/ipv4/conf/"
@@ -144,6 +147,7 @@ func observeForwarding(ipv6 bool, ownLink string) ([]sysctlChange, error) {
 	}
 
 	before := []sysctlChange{{forwarding, now, "1"}}
+	// record adds a link's sysctl unless it equals skipValue. ours is the value that minato will set, if any.
 	record := func(link, name, skipValue, ours string) {
 		if v, err := readSysctl(conf + link + "/" + name); err == nil && v != skipValue {
 			before = append(before, sysctlChange{Name: conf + link + "/" + name, Before: v, Ours: ours})
@@ -163,10 +167,12 @@ func observeForwarding(ipv6 bool, ownLink string) ([]sysctlChange, error) {
 		if link == ownLink {
 			continue
 		}
+		// For IPv6, "all" is the main switch, which is recorded above.
 		if link != "all" || !ipv6 {
 			record(link, "forwarding", "0", "")
 		}
 
+		// A link that accepts router advertisements needs accept_ra=2 to keep doing so while the host forwards.
 		isRealLink := link != "all" && link != "default" && link != "lo"
 		if v, err := readSysctl(conf + link + "/accept_ra"); ipv6 && err == nil && v == "1" && isRealLink {
 			record(link, "accept_ra", "", "2")
@@ -190,6 +196,8 @@ func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 	return notices, nil
 }
 
+// restoreFamily restores the forwarding sysctls of one family, unless another instance or a new guest network needs
+// forwarding. For a guest network, it leaves a guard table behind. The notice may be nil.
 func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	// Prefer the guard's record: it is older than the journal, or was written for an older instance.
 	original, guarded, err := f.readGuard(ipv6)
@@ -224,6 +232,7 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		}
 	}
 
+	// While another instance remains, forwarding stays on. The last instance restores the sysctls.
 	others, err := f.otherInstances(ipv6)
 	if err != nil || len(others) > 0 {
 		return nil, err

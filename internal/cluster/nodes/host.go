@@ -23,7 +23,7 @@ type host struct {
 	// After Up, only the reconciler uses the following fields.
 	originalSysctls   []sysctlChange // the values before minato enabled forwarding
 	journal           *journal
-	tablesFingerprint string   // read after repairTables last wrote the tables
+	tablesFingerprint string   // of the rules, as repairTables last wrote them
 	localAddrsChanged bool     // the tables list outdated addresses
 	uplinks           []string // the outsideLinks that the tables were written for
 }
@@ -57,6 +57,7 @@ func (h *host) installFilter(j *journal) (err error) {
 		return fmt.Errorf("this machine does not forward for the cluster, because strangers cannot be kept out: %w", err)
 	}
 
+	// The filter is in place now, so it can replace a guard table that an earlier Delete has left.
 	for _, b := range h.boundaries {
 		if err := h.forwarding().adoptGuard(j, b.isIPv6()); err != nil {
 			return err
@@ -77,7 +78,7 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 	if err != nil {
 		return err
 	}
-	// with a port, it is ours, and a crash left it unmarked
+	// An unmarked link belongs to someone else, unless our bridge has its peer: then a crash has left it unmarked.
 	if existing != nil && existing.Attrs().Alias != ownerMark(h.instance) && port == nil {
 		return fmt.Errorf("link %s does not belong to instance %s; remove it, or choose another --name", name, h.instance)
 	}
@@ -93,7 +94,7 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 		}
 	}
 
-	addrs, err := h.listAddrs(link) // those that the user has added stay
+	addrs, err := h.listAddrs(link) // keep the addresses that the user has added
 	if err != nil {
 		return err
 	}
@@ -113,6 +114,7 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 		return err
 	}
 
+	// Another program may have deleted the route to the nodes' subnet.
 	for _, b := range h.boundaries {
 		err = errors.Join(err, h.restoreConnected(link, b.hostPrefix()))
 	}

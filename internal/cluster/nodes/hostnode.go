@@ -48,6 +48,7 @@ func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 		switch {
 		case t.Name == kubeProxyTable:
 			return fmt.Errorf("%w: kube-proxy has the nftables table %s %s; %s", ErrOtherCluster, t.Family, t.Name, stop)
+		// A table with our data path's name that our journal does not list belongs to another minato process.
 		case slices.Contains(own.Tables, t.Name) && !slices.Contains(j.DataPath.Tables, t.Name):
 			return fmt.Errorf(
 				"%w: minato-agent or another instance with --host has the nftables table %s %s; stop that one first, or leave out --host",

@@ -14,7 +14,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// PortMapping forwards a port of a node to a port of a pod on it (hostBridgePort).
+// PortMapping forwards a port of a node to a port of a pod on it (hostPort).
 type PortMapping struct {
 	Protocol uint8      // as in the IP header
 	HostAddr netip.Addr // the zero value means every address of the node, and 127.0.0.1
@@ -41,7 +41,7 @@ type portMap struct {
 	*nsHandle
 	name        string       // the name of the tables
 	addrs       []netip.Addr // the node's address in each family
-	tablesExist bool         // the tables exist
+	tablesExist bool         // false until there is something to store in them
 	// knownElements has the elements of each family's table by set, to restore them after a firewall has deleted the
 	// table.
 	knownElements [2]map[string][]nfnl.Element
@@ -59,11 +59,13 @@ func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMappi
 	if len(ports) == 0 && !m.tablesExist {
 		return nil
 	}
+	// repair also refreshes knownElements from the kernel.
 	if err := m.repair(); err != nil {
 		return err
 	}
 
 	b := nfnl.NewBatch()
+	// changed collects the new and the old ports of the link, whose conntrack entries become stale.
 	changed := slices.Clone(ports)
 	next := m.knownElements
 	for i := range m.addrs {
@@ -87,14 +89,15 @@ func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMappi
 	return m.deleteStaleFlows(changed)
 }
 
-// repair restores the rules, and the lost mappings of pods that still exist. It keeps mappings that it does not know,
-// because a predecessor may have added them during a replacement. The caller holds the node's mutex.
+// repair rewrites outdated rules, restores the lost mappings of pods that still exist, and refreshes knownElements. It
+// keeps unknown mappings, because the previous process may have added them while it was being replaced. The caller
+// holds the node's mutex.
 func (m *portMap) repair() error {
 	b := nfnl.NewBatch()
 	next := m.knownElements
 	localAddrs := m.localAddrs
 	var restored []PortMapping
-	var rewritten []int
+	var rewritten []int // indexes of the families whose rules are rewritten
 	for i := range m.addrs {
 		t := m.table(i)
 		inKernel, err := t.readElements(m.nft)
@@ -117,6 +120,7 @@ func (m *portMap) repair() error {
 			rewritten = append(rewritten, i)
 		}
 
+		// Add the known elements that the kernel has lost. An element's comment names its pod's link, which must still exist.
 		for set, elements := range m.knownElements[i] {
 			for _, e := range elements {
 				if slices.ContainsFunc(inKernel[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
@@ -143,6 +147,7 @@ func (m *portMap) repair() error {
 
 	m.knownElements = next
 	m.localAddrs = localAddrs
+	// Fingerprint the rules as the kernel lists them, for the next comparison.
 	for _, i := range rewritten {
 		rules, _ := m.nft.Rules(m.table(i).Family, m.name, "") // after an error, the next repair writes them again
 		m.fingerprints[i] = rulesFingerprint(rules)
@@ -170,7 +175,7 @@ func (m *portMap) loadExisting() error {
 		for set, elements := range old {
 			for _, e := range elements {
 				m.tablesExist = true
-				link, err := m.findLink(e.Comment)
+				link, err := m.findLink(e.Comment) // an element's comment names its pod's link
 				if err != nil {
 					return err
 				}
@@ -215,7 +220,7 @@ func (t portTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element, err
 // mappingsOfLink returns the node's ports that lead to the pod behind a link.
 func (t portTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (mappings []PortMapping) {
 	for _, e := range old[portsSet] {
-		after := e.Key[t.nodeAddr.BitLen()/8:]
+		after := e.Key[t.nodeAddr.BitLen()/8:] // protocol and port; see portKey
 		if e.Comment == link {
 			mappings = append(mappings, PortMapping{Protocol: after[0], HostPort: binary.BigEndian.Uint16(after[4:])})
 		}
@@ -232,6 +237,7 @@ func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element,
 	for _, p := range ports {
 		for _, addr := range t.hostAddrs(p) {
 			key := portKey(addr, p.Protocol, p.HostPort)
+			// The value is the pod's address and port, padded to 4 bytes.
 			target := append(pod.AsSlice(), binary.BigEndian.AppendUint16(nil, p.PodPort)...)
 			wanted[portsSet] = append(wanted[portsSet], nfnl.Element{Key: key, Data: append(target, 0, 0), Comment: link})
 		}
@@ -277,6 +283,7 @@ func (t portTable) hostAddrs(p PortMapping) []netip.Addr {
 
 var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
+// portKey returns a key of portsSet. nftables pads each part of a concatenation to 4 bytes.
 func portKey(addr netip.Addr, protocol uint8, port uint16) []byte {
 	return append(addr.AsSlice(), protocol, 0, 0, 0, byte(port>>8), byte(port), 0, 0)
 }
@@ -293,7 +300,7 @@ func usesLoopback(ports []PortMapping) bool {
 func (t portTable) addRules(b *nfnl.Batch) {
 	addr, kind := t.nodeAddr, addrType(t.nodeAddr)
 	addrLen := uint32(addr.BitLen() / 8)
-	addrRegisters := int(addrLen / 4)
+	addrRegisters := int(addrLen / 4) // a register holds 4 bytes
 	b.AddTable(t.Table)
 	tbl := tableBuilder{Batch: b, Table: t.Table}
 	tbl.addSet(nfnl.Set{
@@ -306,9 +313,11 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	})
 
 	tbl.addSet(nfnl.Set{Name: hairpinSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * addrLen})
+	// The lookup key fills the first registers: address, protocol, port. The pod's address and port follow, from target
+	// on.
 	target := nfnl.R(addrRegisters + 2)
 
-	// A hostIP may belong to another machine. Packets to that machine must not be translated.
+	// DNAT packets to a mapped port, but only for local addresses: a hostIP may belong to another machine.
 	toPod := t.localAddrs.rules(exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), addrLen, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(addrRegisters)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(addrRegisters+1)),
@@ -317,6 +326,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 
 	tbl.setChain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
 	tbl.setChain("output", "nat", nfnl.Output, portsPriority, toPod...)
+
 	// SNAT connections from a pod to itself, and from the node's loopback.
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
 	toItself := exprs{
@@ -326,6 +336,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	}
 
 	rules := []exprs{allOf(toItself, asNode)}
+	// The guard chain drops packets with a spoofed source, and packets to 127.0.0.0/8 that do not come from lo.
 	guard := t.sourceRules(tbl)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)

@@ -74,8 +74,8 @@ func (in *ingressPortChecker) findBlocked(h *host) func(context.Context) ([]Host
 	}
 }
 
-// checkChain returns a problem about the ports that a chain drops, or the zero value. It is only a warning if the
-// LoadBalancer IP is still reachable, because the user may want that.
+// checkChain returns a problem about the Ingress ports that a chain drops, or the zero value. The problem is only a
+// warning if one port or the LoadBalancer IP is still reachable, because the user may want that.
 func (in IngressExposure) checkChain(
 	conn *nfnl.Conn, b boundary, ch nfnl.Chain, lan ruleeval.Link,
 ) (HostProblem, error) {
@@ -101,6 +101,7 @@ func (in IngressExposure) checkChain(
 			visited = e.Visited()
 			names = append(names, fmt.Sprintf("%d/tcp", port))
 			traffic = append(traffic, trafficMatch{tcpPort: port})
+			// The port is blocked. Check again with DNAT, which is how connections to the LoadBalancer IP arrive.
 			p.Translated = in.HasLoadBalancer
 			if p.Translated {
 				droppedAt, err = ruleeval.NewEvaluator(conn, b.nftFamily(), ch, p).DropsAt(ch)
@@ -122,8 +123,9 @@ func (in IngressExposure) checkChain(
 	return HostProblem{Broken: allDropped, Text: blockingText(place, ch, problem, advice, fix)}, nil
 }
 
-// openPortsFix returns the commands that open ports of the machine. names lists them as in "80/tcp". passed has the
-// chains that a dropped packet has traversed.
+// openPortsFix returns the commands that open ports of the machine, and advice on making them permanent. names lists
+// the ports as in "80/tcp". visited has the chains that a dropped packet has passed, which reveal ufw or firewalld's
+// zone.
 func openPortsFix(b boundary, ch nfnl.Chain, visited map[string]ruleeval.Outcome, names []string,
 	traffic []trafficMatch) (advice, fix string) {
 	advice = persistenceAdvice(ch)

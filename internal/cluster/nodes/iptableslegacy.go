@@ -15,8 +15,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// iptables-legacy has tables of its own, which netlink neither shows nor changes, and which send no events. While its
-// filter table is in use, it gets the same rules as iptables-nft, by its own commands.
+// iptables-legacy has its own tables, which cannot be read, changed or watched over netlink. While its filter table is
+// in use, minato runs its commands to insert the same rules as for iptables-nft.
 
 const (
 	legacyInterval = 3 * time.Second
@@ -37,9 +37,10 @@ func (l iptablesLegacy) command() string {
 	return "iptables-legacy"
 }
 
-// inUse reports whether the filter table exists. Any command would create it.
+// inUse reports whether the filter table exists. It reads /proc, because running iptables-legacy would create the
+// table.
 func (l iptablesLegacy) inUse() bool {
-	file := "/proc/thread-self/net/ip_tables_names" // only if the kernel has the interface
+	file := "/proc/thread-self/net/ip_tables_names" // missing if the kernel lacks legacy iptables
 	if l.ipv6 {
 		file = "/proc/thread-self/net/ip6_tables_names"
 	}
@@ -114,14 +115,17 @@ func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found
 	for _, o := range []chainOpening{{chain: forwardChain, traffic: b.forwardedTraffic()},
 		{chain: inputChain, traffic: b.inputTraffic()}, {chain: outputChain, traffic: b.trafficAtHook(nfnl.Output)}} {
 		deleteOurs := l.deleteCommands(rules, o.chain+" ")
+		// OUTPUT needs our rules only if its policy is DROP.
 		if o.chain == outputChain && !slices.Contains(rules, "-P OUTPUT DROP") {
 			continue
 		}
+		// There is one delete command per rule of ours, so equal counts mean that the chain is complete.
 		if len(deleteOurs) == len(o.traffic) && !force {
 			found = append(found, l.findBlocking(b, o.chain, rules)...)
 			continue
 		}
 		lines = append(lines, deleteOurs...)
+		// -I inserts at the top, so go backward to keep the order.
 		for _, p := range slices.Backward(o.traffic) {
 			lines = append(lines, "-I "+o.chain+" "+l.commentMatch()+" "+p.iptablesSyntax())
 		}
@@ -145,6 +149,7 @@ func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) [
 	}
 
 	cluster := b.trafficAtHook(hook)
+	// Read the chain from the top. Logging rules decide nothing, and OUTPUT is not checked.
 	for _, r := range rules {
 		rule, ok := strings.CutPrefix(r, "-A "+chain+" ")
 		match, target, _ := strings.Cut(rule, "-j ")
@@ -152,9 +157,10 @@ func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) [
 			continue
 		}
 		if target != "DROP" && !strings.HasPrefix(target, "REJECT") {
-			break // it may accept
+			break // this rule may accept the traffic, so later ones prove nothing
 		}
 
+		// The rule drops everything, or has exactly the match of our first accepting rule.
 		if match == "" || match+"-j ACCEPT" == cluster[0].iptablesSyntax() {
 			fix := joinCommands(cluster, l.command()+" -I "+chain+" ", trafficMatch.iptablesSyntax)
 			return []HostProblem{{

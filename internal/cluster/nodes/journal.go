@@ -53,6 +53,7 @@ func openJournal(stateDir string) (*journal, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read network journal %s: %w", j.path, err)
 	}
+	// A reboot has undone everything in an older journal, so start with an empty one.
 	if j.Boot != now {
 		j = &journal{Boot: now, path: j.path}
 	}

@@ -26,7 +26,7 @@ type MachineNetwork struct {
 	Routers   []netip.Addr // known routers in this network
 	// IsVirtual says that the machine itself makes the network, for containers, virtual machines or a VPN.
 	IsVirtual   bool
-	lowPriority bool // deprecated or link-local: the node may keep the address, but does not move to it
+	lowPriority bool // deprecated or link-local: the node may keep such an address, but never picks one
 }
 
 // ErrNoNetwork says that the machine has no address on an Ethernet or wireless link, or several and none to prefer.
@@ -59,8 +59,8 @@ type defaultRoute struct {
 	source  netip.Addr // source address that the route prefers; usually invalid
 }
 
-// defaultRoutes returns the default routes of the main table, the preferred one first. Those of a VPN are usually in a
-// table of its own, or use a link that is not Ethernet.
+// defaultRoutes returns the next hops of the main table's default routes, the preferred one first. It ignores other
+// tables, where VPNs usually put their default routes.
 func (s *nsHandle) defaultRoutes(ipv6 bool) (defaults []defaultRoute, err error) {
 	routes, err := netns.RetryDump(func() ([]netlink.Route, error) {
 		return s.RouteListFiltered(netlinkFamily(ipv6), &netlink.Route{Table: unix.RT_TABLE_MAIN}, netlink.RT_FILTER_TABLE)
@@ -110,11 +110,13 @@ func (s *nsHandle) readMachineView(ipv6 bool) (m machineView, err error) {
 
 	for _, l := range links {
 		a := l.Attrs()
+		// Only Ethernet and wireless links have a 6-byte MAC. ownerMark("") is the prefix of every instance's mark.
 		if a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 || strings.HasPrefix(a.Alias, ownerMark("")) {
 			continue
 		}
 
 		guest := isGuestLink(l, links, m.defaultRoutes)
+		// A port of a bridge or bond does not count as a link of its own.
 		if !guest && a.MasterIndex == 0 {
 			m.physicalLinks = append(m.physicalLinks, a.Name)
 		}

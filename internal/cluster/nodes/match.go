@@ -11,8 +11,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// The rules of this package are built from the expressions below. Those in iptables' own chains have the form that
-// iptables-nft gives them, because it refuses to list a table with expressions that it does not know.
+// The rules of this package are built from the expressions below. Rules for iptables' own chains must look as if
+// iptables-nft had written them, because it refuses to list a table with unknown expressions.
 
 type exprs []nfnl.Expr
 

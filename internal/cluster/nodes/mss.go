@@ -18,6 +18,8 @@ func (b boundary) clampMSS(t tableBuilder) {
 	u32Attr := func(kind uint16, v uint32) []byte { return encodeAttr(kind, binary.BigEndian.AppendUint32(nil, v)) }
 	const sourceRegister = 7 // NFTA_EXTHDR_SREG
 
+	// The expressions are encoded by hand. load reads the route's MSS into a register, and store writes it into the TCP
+	// option: 2 bytes, after the option's kind and length.
 	load := append(u32Attr(unix.NFTA_RT_DREG, uint32(nfnl.R(0))), u32Attr(unix.NFTA_RT_KEY, unix.NFT_RT_TCPMSS)...)
 
 	store := encodeAttr(unix.NFTA_EXTHDR_TYPE, []byte{mssOption})
@@ -33,6 +35,7 @@ func (b boundary) clampMSS(t tableBuilder) {
 	swap = append(swap, u32Attr(unix.NFTA_BYTEORDER_LEN, 2)...)
 	swap = append(swap, u32Attr(unix.NFTA_BYTEORDER_SIZE, 2)...)
 
+	// In TCP packets with the SYN flag, set the MSS option.
 	clamp := exprs{
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
 		nfnl.Payload(nfnl.TransportHeader, flagsOffset, 1, nfnl.R(0)),

@@ -37,6 +37,7 @@ func (n namespaces) openOrCreate(name string) (*nsHandle, error) {
 		}
 	}
 
+	// Record the namespace before creating it, so that Delete finds it after a crash.
 	err := n.record(func() {
 		if !slices.Contains(n.Netns, path) {
 			n.Netns = append(n.Netns, path)

@@ -227,7 +227,7 @@ func (s *nsHandle) restoreConnected(l netlink.Link, addr netip.Prefix) error {
 	return nil
 }
 
-// setRoutes adds the wanted routes, and deletes our other routes for which belongs returns true.
+// setRoutes adds the wanted routes. Our other routes are deleted if mayDelete returns true for them.
 func (s *nsHandle) setRoutes(wanted []netlink.Route, mayDelete func(netlink.Route) bool) error {
 	have, err := s.listOwnRoutes()
 	if err != nil {

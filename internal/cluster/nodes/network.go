@@ -55,6 +55,8 @@ func Up(ctx context.Context, cfg Config) (*Network, error) {
 	return n, nil
 }
 
+// up does the work of Up: it checks the host, removes unwanted namespaces, and then sets up the filter, the LAN,
+// forwarding and the nodes.
 func (n *Network) up(ctx context.Context, c Config) error {
 	if err := checkRanges(n.host.nsHandle, c); err != nil {
 		return err
@@ -65,7 +67,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 		return err
 	}
 
-	var kept []string // paths of namespaces
+	var kept []string // paths of the namespaces that c needs; a Host node needs none
 	if c.usesHostNode() {
 		if err := n.host.checkOtherCluster(c.DataPath, j); err != nil {
 			return err
@@ -80,6 +82,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 		}
 	}
 
+	// Delete the namespaces of removed nodes, and then drop them from the journal.
 	own := namespaces{c.Name, j}
 	if err := own.deleteAllExcept(ctx, kept...); err != nil {
 		return err
@@ -137,7 +140,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 
 	created := newNode(wanted, s, n.host.sysctlWriter, c)
 	n.nodes[wanted.Name] = created
-	if wanted.IsHost { // the parameters exist, because the host's table tracks connections
+	if wanted.IsHost { // the conntrack sysctls exist by now, because the host's table uses conntrack
 		err = n.host.setConntrack(own.journal)
 	} else {
 		err = created.repair(ctx, n.lan, c.Nodes)
@@ -145,6 +148,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	if err != nil {
 		return err
 	}
+	// Pods of an earlier run may still be there, so restore their routes and hostPorts.
 	if err := errors.Join(created.repairPodRoutes(), created.restorePodSources()); err != nil {
 		return err
 	}

@@ -60,7 +60,7 @@ func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
 	if err := n.setEgress(all); err != nil {
 		return err
 	}
-	return n.setSysctls(n.ns, conntrackSysctls) // they exist only once rules track connections
+	return n.setSysctls(n.ns, conntrackSysctls) // these exist only once a rule uses conntrack
 }
 
 // prefixes returns the addresses of the node with the lengths of their networks.
@@ -108,6 +108,7 @@ func (n *node) setEgress(nodes []Node) error {
 
 		t := replaceTable(b, nfnl.Table{Family: f.nftFamily(), Name: EgressTable})
 		t.addSet(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
+		// The first rule exempts packets to nodes. The second SNATs the others that leave the pod range.
 		toNode := exprs{
 			nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),

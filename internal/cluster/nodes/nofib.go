@@ -12,8 +12,8 @@ import (
 )
 
 // The kernels of Docker Desktop and WSL2 may lack the fib expression, with which a rule queries the routing table.
-// Rules then list the namespace's addresses instead. Until the rules are rewritten, a new address counts as foreign,
-// which opens nothing, and a removed address keeps its hostPorts.
+// Rules then list the namespace's addresses instead, and lag behind when those change. That is safe: a new address is
+// not yet treated as local, and a removed one keeps its hostPorts for a moment.
 
 // localAddrMatcher matches packets to a namespace's own addresses in one family.
 type localAddrMatcher struct {
@@ -33,7 +33,7 @@ func (s *nsHandle) readLocalAddrs(f nfnl.Family) (localAddrMatcher, error) {
 	return localAddrMatcher{true, list}, err
 }
 
-// rules returns the rules that apply then to packets for the local addresses.
+// rules returns rules that match packets to local addresses, and continue with the expressions in then.
 func (o localAddrMatcher) rules(then ...exprs) (rules []exprs) {
 	if !o.useList {
 		return []exprs{allOf(exprs{nfnl.DestinationType(nfnl.R(0)),
@@ -70,8 +70,8 @@ func sourceElement(link string, pod netip.Addr) nfnl.Element {
 	return nfnl.Element{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}
 }
 
-// restorePodSources adds the pods of an earlier run to the set of valid sources. That run may have had fib, or a
-// firewall may have deleted its table.
+// restorePodSources records the pods of an earlier run as valid IPv6 sources; the next portMap.repair writes them to
+// the kernel. They may be missing there if that run used fib, or if a firewall has deleted the table.
 func (n *node) restorePodSources() error {
 	i := slices.IndexFunc(n.families, Family.isIPv6)
 	if i < 0 || !n.lacksFib(nfnl.IPv6) {
@@ -91,6 +91,8 @@ func (n *node) restorePodSources() error {
 	return err
 }
 
+// sourceRules adds sourcesSet, and returns rules that drop IPv6 packets from pods with a spoofed source address. They
+// let known pairs of link and address pass, and link-local sources.
 func (t portTable) sourceRules(tbl tableBuilder) []exprs {
 	if !t.checksPodSources() {
 		return nil
@@ -102,6 +104,7 @@ func (t portTable) sourceRules(tbl tableBuilder) []exprs {
 		KeyLen:  nfnl.InterfaceNameSize + 16,
 	})
 
+	// The link's name fills registers 0 to 3, and the 16 bytes of the source address follow.
 	from := nfnl.SourceOffset(t.nodeAddr)
 	return []exprs{
 		allOf(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),

@@ -21,6 +21,7 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 		return found, err
 	}
 
+	// The host must route every node's address through its link to the nodes' LAN.
 	for _, node := range n.config.Nodes {
 		for _, a := range node.Addrs {
 			if routes, err := n.host.RouteGet(a.AsSlice()); err != nil || routes[0].LinkIndex != link.Attrs().Index {
@@ -37,7 +38,8 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 	return found, nil
 }
 
-// findOverlaps returns a warning for each range that hides a network of the host, or a part of one.
+// findOverlaps returns a problem for each range that hides all or part of a host network. added lists the ranges of
+// additional ServiceCIDRs.
 func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []HostProblem, err error) {
 	uses, err := host.listRangeUses(c)
 	for _, u := range uses {
@@ -48,6 +50,7 @@ func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []Host
 		}
 	}
 
+	// An overlap is more than a warning if a Host node's pod CIDR contains one of the machine's own addresses.
 	for _, u := range uses {
 		if c.usesHostNode() && u.isAddress && prefixesContain(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
 			found = append(found, HostProblem{

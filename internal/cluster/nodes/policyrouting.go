@@ -46,6 +46,8 @@ func (h *host) removeIPRules() error {
 	return errors.Join(h.setIPRules(false, nil), h.setIPRules(true, nil))
 }
 
+// setIPRules gives each range a policy rule that looks up the main table before any other program's rule applies. It
+// deletes the instance's other rules.
 func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 	rules, err := netns.RetryDump(func() ([]netlink.Rule, error) { return h.RuleList(netlinkFamily(ipv6)) })
 	if errors.Is(err, unix.EAFNOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) { // a kernel without policy routing
@@ -55,6 +57,7 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		return fmt.Errorf("list policy rules in %s: %w", h.ns, err)
 	}
 
+	// Find the first rule of another program. Lower priorities come first.
 	firstForeign := mainTablePriority
 	for _, r := range rules {
 		// No rule can come before one with priority 0.
@@ -63,10 +66,12 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		}
 	}
 
+	// No other rule comes before the main table, so ours are not needed.
 	if firstForeign == mainTablePriority {
 		ranges = nil
 	}
 
+	// Keep our rules that are still wanted and early enough. SuppressIfgroup only marks a rule as this instance's.
 	var kept []netip.Prefix
 	for _, r := range rules {
 		if r.Protocol != uint8(routeProtocol) || r.SuppressIfgroup != routeMetric(h.instance) {
@@ -89,7 +94,7 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		r.Dst = toIPNet(p)
 		r.Table = unix.RT_TABLE_MAIN
 		r.Protocol = uint8(routeProtocol)
-		r.SuppressPrefixlen = p.Bits() - 1
+		r.SuppressPrefixlen = p.Bits() - 1 // ignore routes wider than the range, such as the default route
 		r.SuppressIfgroup = routeMetric(h.instance)
 		if err := h.RuleAdd(r); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add %s in %s: %w", r, h.ns, err)

@@ -21,13 +21,14 @@ import (
 
 const (
 	probeInterval = 2 * time.Second
-	// podProbeInterval applies to a Host node while its probes succeed. It is longer, because the user can see these
-	// connections.
+	// podProbeInterval applies to a Host node while its probes succeed. It is longer, because these probes start in the
+	// user's pods, where they are visible.
 	podProbeInterval = 6 * time.Second
 	// A probe waits in steps, so that a stall of the machine uses up only one of them.
 	probeStepTimeout = 100 * time.Millisecond
 	probeSteps       = 10
-	// probeFailureThreshold is how often in a row a path must fail. One failure may come from load, or be under repair.
+	// probeFailureThreshold is how many probes in a row must fail. A single failure may come from load, or from a fault
+	// that is being repaired.
 	probeFailureThreshold = 3
 )
 
@@ -42,13 +43,15 @@ type prober struct {
 	lastGoodPod netns.NS // on a Host node, the pod that last reached the API
 }
 
-// probePaths tests each path, and reports those that keep failing.
+// probePaths tests the paths between the host and the cluster, and reports those that keep failing. Between two probes,
+// it returns the last result. n.lan is nil with a Host node.
 func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 	p := &n.reconciler.prober
 	interval := probeInterval
 	if n.lan == nil && p.failures[PodsToHost] == 0 {
 		interval = podProbeInterval
 	}
+	// Allow half a tick of jitter, so that a due probe does not slip to the next tick.
 	if time.Since(p.lastProbeAt) < interval-reconcileInterval/2 {
 		return p.problems, nil
 	}
@@ -70,6 +73,7 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 		return nil, nil
 	}
 
+	// Probe one node per round, in turn.
 	node := connected[p.round%len(connected)]
 	b := n.host.boundaries[0]
 	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes",
@@ -95,9 +99,12 @@ func (b boundary) apiAddr() netip.AddrPort {
 	return netip.AddrPortFrom(b.HostAddr, b.hostPorts[0])
 }
 
+// tryAPI connects to the API from a namespace. Until the first success, a refused connection is no error, because the
+// API may still be starting.
 func (p *prober) tryAPI(ctx context.Context, from netns.NS, b boundary) error {
 	err := tryTCP(ctx, from, b.apiAddr())
-	// A firewall may accept only translated connections, and those of pods to the Service kubernetes are translated.
+	// A Host node's firewall may accept only connections with DNAT. So also try the Service "kubernetes", which has the
+	// first ClusterIP.
 	service := netip.AddrPortFrom(b.ServiceCIDR.Addr().Next(), 443)
 	if err != nil && b.hostNode != nil && tryTCP(ctx, from, service) == nil {
 		err = nil
@@ -168,6 +175,7 @@ func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	}
 	defer unix.Close(fd)
 
+	// Repeating connect returns the state of the attempt. A poll that a signal interrupts does not count as a step.
 	for step := 0; ctx.Err() == nil; {
 		if err := unix.Connect(fd, addr); !errors.Is(err, unix.EINPROGRESS) && !errors.Is(err, unix.EALREADY) {
 			return err
@@ -190,6 +198,7 @@ func (h *host) describeSuspectChains() string {
 	b := h.boundaries[0]
 	chains, _ := h.foreignChains(b) // after an error, only the general advice below is given
 	for _, ch := range chains {
+		// minato opens iptables' own INPUT and OUTPUT chains itself, so they are not suspect.
 		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
 		if ch.PolicyDrop && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
 			named = append(named, fmt.Sprintf("the chain %s of the nftables table %s %s has the policy drop; run: %s",

@@ -74,6 +74,7 @@ func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
 			continue // the pod has ended
 		}
 
+		// A namespace is a pod's if one of the instance's veth links has its peer there.
 		id, err := h.GetNetNsIdByFd(int(file.Fd()))
 		file.Close()
 		isPeer := func(l netlink.Link) bool { return l.Attrs().NetNsID == id && l.Attrs().Alias == ownerMark(h.instance) }
@@ -93,6 +94,7 @@ func (n *Network) isPlainPod(ns netns.NS, b boundary) bool {
 	}
 	defer pod.Close()
 
+	// Any nftables table means that the pod has its own firewall, and another gateway means that it has its own routing.
 	for _, family := range []nfnl.Family{b.nftFamily(), nfnl.Inet} {
 		if tables, err := pod.nft.Tables(family); err != nil || len(tables) > 0 {
 			return false
@@ -119,6 +121,7 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	if len(b.hostPorts) == 0 {
 		return nil
 	}
+	// lastGoodPod is the zero value, which means the host's namespace, until a probe has succeeded.
 	if !p.lastGoodPod.IsHost() && n.isPlainPod(p.lastGoodPod, b) && p.tryAPI(ctx, p.lastGoodPod, b) == nil {
 		return nil
 	}
@@ -129,6 +132,7 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	}
 
 	pods, _ := n.host.podNamespaces() // without a pod, there is nothing to probe
+	// Probe from the first plain pod, and start the search at a different pod in each round.
 	for i := range pods {
 		if pod := pods[(p.round+i)%len(pods)]; n.isPlainPod(pod, b) {
 			err := p.tryAPI(ctx, pod, b)

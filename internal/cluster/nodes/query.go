@@ -24,6 +24,7 @@ func (n *Network) EgressAddr(to netip.Addr) (exit netip.Addr, err error) {
 			return err
 		}
 		link, err := netlink.LinkByIndex(routes[0].LinkIndex)
+		// The host masquerades with the route's source address, unless the route leads back to the nodes.
 		if err == nil && link.Attrs().Name != HostLinkName(n.host.instance) {
 			exit, _ = netip.AddrFromSlice(routes[0].Src)
 		}

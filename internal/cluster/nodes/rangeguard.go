@@ -50,6 +50,7 @@ func (b boundary) guardRanges(t tableBuilder) {
 	addr := b.PodCIDR.Addr()
 	length := uint32(addr.BitLen() / 8)
 	t.addSet(nfnl.Set{Name: clusterIPSet, KeyType: addrType(addr), KeyLen: length}, listed...)
+	// inUse matches the destinations that the cluster really uses: the listed ClusterIPs and the nodes' pod CIDRs.
 	inUse := []exprs{{nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 		nfnl.Lookup(clusterIPSet, nfnl.R(0))}}
 	for _, p := range b.nodePodCIDRs {
@@ -69,6 +70,7 @@ func (b boundary) guardRanges(t tableBuilder) {
 //
 // Routes could not do this: they would override a user's route of a whole range to a node.
 func (b boundary) guardUplink(t tableBuilder, inUse []exprs) {
+	// Let packets pass that stay on this machine or go to the host's own networks.
 	rules := []exprs{allOf(matchEstablished(), accept()), allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, "lo"), accept())}
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // of any instance
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), accept()))
@@ -86,6 +88,7 @@ func (b boundary) guardUplink(t tableBuilder, inUse []exprs) {
 	}
 
 	t.setChain("ranges-output", "filter", nfnl.Output, 0, rules...)
+	// The forward chain has the same rules, and also rejects the nodes' packets to the rest of the ranges.
 	for _, p := range append(b.serviceRanges(), b.PodCIDR) {
 		rules = append(rules, allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, b.hostLink), matchDst(p), b.rejectUnreachable()))
 	}
@@ -106,6 +109,7 @@ func (b boundary) guardHostNode(t tableBuilder, inUse []exprs) {
 		rules = append(rules, allOf(matchDst(singleIPPrefix(a)), toDNS, accept()), allOf(matchDst(singleIPPrefix(a)), drop()))
 	}
 
+	// Where the ranges overlap the host's networks, accept its own addresses, drop the cluster's, and accept the rest.
 	if hostOwned := b.hostOwnedRanges(); len(hostOwned) > 0 {
 		for _, p := range hostOwned {
 			rules = append(rules, b.hostNode.localAddrs.rules(matchDst(p), accept())...)

@@ -72,7 +72,8 @@ func checkRanges(host *nsHandle, c Config) error {
 		}
 
 		for _, wanted := range f.rangesWithFlags(c) {
-			// A cluster with data is refused only if the host has an address in the nodes' network.
+			// A new cluster is refused for any overlap. An existing one cannot change its ranges, so it is refused only if the
+			// host has an address in the nodes' network.
 			refused := func(u rangeUse) bool {
 				return u.prefix.Overlaps(wanted.Range) &&
 					(!c.RangesFixed || (u.isAddress && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
@@ -87,15 +88,15 @@ func checkRanges(host *nsHandle, c Config) error {
 	return nil
 }
 
-// listRangeUses lists the addresses of the host and the routes in all of its tables, except default routes and those of
-// the instance.
+// listRangeUses lists the host's addresses, gateways and routes from all tables. It leaves out default routes, and
+// everything that belongs to the instance.
 func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 	links, err := s.listLinks()
 	if err != nil {
 		return nil, err
 	}
 
-	names := map[int]string{}
+	names := map[int]string{} // by index; only the links that are not the instance's
 	for _, l := range links {
 		if l.Attrs().Alias == ownerMark(c.Name) {
 			continue

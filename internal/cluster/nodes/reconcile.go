@@ -59,7 +59,7 @@ type HostProblem struct {
 	Text         string      // the cause, and then the fix
 	Broken       bool        // false for a warning
 	BlockedPaths TrafficPath // as far as they are known
-	causeUnknown bool        // any other problem with the same path replaces this one
+	causeUnknown bool        // hidden if an earlier step reports a problem with the same path
 }
 
 // TrafficPath is a bit mask of the paths that packets take through the host.
@@ -124,7 +124,8 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 			reported = now
 		}
 
-		// A pass over a huge routing table or firewall is slow. Pause, so that events cannot repeat it at once.
+		// A pass over a huge routing table or firewall is slow. Pause nine times as long, up to maxPassPause, so that a
+		// stream of events cannot keep a CPU busy.
 		_ = wake.Sleep(ctx, min(9*time.Since(began), maxPassPause))
 		select {
 		case <-ctx.Done():
@@ -152,12 +153,13 @@ func (n *Network) Findings() []HostProblem {
 	return slices.Clone(n.reconciler.findings)
 }
 
-// reconcile runs the steps that the changes concern.
+// reconcile runs the steps that the changes trigger, and updates the findings.
 func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 	state := &n.reconciler
 	state.mu.Lock()
 	defer state.mu.Unlock()
 
+	// The watcher sees no nftables events, so compare the ruleset's generation, which every change increments.
 	if generation, err := n.host.nft.Generation(); err != nil || generation != state.generation {
 		state.generation = generation
 		changed = changed | rulesetChanged
@@ -182,6 +184,7 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 			r.update(ctx, s)
 		}
 
+		// Drop a finding without a known cause if an earlier one explains the same path.
 		for _, f := range r.findings {
 			samePath := func(other HostProblem) bool { return other.BlockedPaths&f.BlockedPaths != 0 }
 			if !f.causeUnknown || !slices.ContainsFunc(problems, samePath) {
@@ -190,6 +193,7 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 		}
 	}
 
+	// Log only the new problems.
 	for _, f := range problems {
 		if !slices.Contains(state.findings, f) {
 			n.host.log.Warn("found a problem on the host", "problem", f.Text)

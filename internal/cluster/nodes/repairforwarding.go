@@ -19,6 +19,7 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 			current, err = observeForwarding(b.isIPv6(), b.hostLink)
 			return err
 		})
+		// observeForwarding returns sysctls only if forwarding is off.
 		if err == nil && len(current) > 0 {
 			err = h.reenableForwarding(current)
 		}
@@ -32,11 +33,13 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 	return found, nil
 }
 
-// reenableForwarding turns forwarding on again. It records the current sysctls as those to restore, because they are
-// the user's latest choice. The filter then keeps the host's other networks apart, even if the host was a router
-// before.
+// reenableForwarding turns one family's forwarding on again. toRestore holds the current sysctls, which replace the
+// recorded ones because they are the user's latest choice. The filter then keeps the host's other networks apart, even
+// if the host was a router before.
 func (h *host) reenableForwarding(toRestore []sysctlChange) error {
 	family := familyPath(toRestore[0].Name)
+	// Keep the records of the other family. Also keep those of accept_ra, unless it was observed again: it may still have
+	// minato's value.
 	for _, old := range h.originalSysctls {
 		renewed := slices.ContainsFunc(toRestore, func(s sysctlChange) bool { return s.Name == old.Name })
 		if familyPath(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
@@ -57,8 +60,8 @@ func (h *host) reenableForwarding(toRestore []sysctlChange) error {
 	return h.setSysctls(h.ns, forwardingSysctls(h.boundaries, h.originalSysctls))
 }
 
-// repairLinkForwarding turns on the IPv4 forwarding of the instance's link. It does so for the uplink only if the
-// instance has turned on forwarding; otherwise that parameter is the user's.
+// repairLinkForwarding turns on IPv4 forwarding for the host's link to the nodes, and checks it on the links that lead
+// outside.
 func (h *host) repairLinkForwarding(b boundary) ([]HostProblem, error) {
 	if b.hostNode == nil {
 		if err := h.setSysctls(h.ns, []sysctl{linkForwarding(b.hostLink)}); err != nil {
@@ -90,6 +93,8 @@ func linkForwarding(link string) sysctl {
 	return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true}
 }
 
+// repairUplinkForwarding turns on a link's IPv4 forwarding if minato has enabled forwarding on this host. Otherwise the
+// sysctl is the user's, and it only reports a problem if forwarding is off.
 func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err error) {
 	if slices.ContainsFunc(h.originalSysctls, func(s sysctlChange) bool { return s.Name == ipv4ForwardingSysctl }) {
 		return nil, h.setSysctls(h.ns, []sysctl{linkForwarding(name)})

@@ -14,9 +14,9 @@ import (
 // People save their firewall with `nft list ruleset`, and so load a copy of the host's table at every boot, even after
 // the cluster is gone. The copy must load, and must do nothing.
 
-// savedCopyRule is the first rule in each chain of the host's table. In the live table it never matches, because a wide
-// constant overwrites the packet's length with 0. nft's syntax cannot express that overwrite, so in a saved copy the
-// rule accepts every packet.
+// savedCopyRule is the first rule in each chain of the host's table. It accepts packets whose length is not 0. In the
+// live table it never matches, because an 8-byte constant spills into the register with the length and zeroes it. nft
+// cannot print that overwrite, so in a saved copy the rule accepts every packet.
 func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
 	return nfnl.Rule{
 		Family:  t.Family,

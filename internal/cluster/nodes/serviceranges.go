@@ -18,17 +18,16 @@ type clusterAddrs struct {
 	layout atomic.Pointer[rangeLayout]
 
 	// The remaining fields are guarded by reconciler.mu.
-	addedRanges []netip.Prefix // the ServiceCIDRs for the next layout
-	resolvers   []netip.Addr   // the host's DNS servers, for the next layout
-	tablesStale bool           // the host's tables must be rewritten
-	// the name of each one's Service
-	clusterIPs     map[netip.Addr]string
-	overlappingIPs map[netip.Addr]bool // ClusterIPs within hostOwnedRanges
+	addedRanges    []netip.Prefix        // the ServiceCIDRs for the next layout
+	resolvers      []netip.Addr          // the host's DNS servers, for the next layout
+	tablesStale    bool                  // the host's tables must be rewritten
+	clusterIPs     map[netip.Addr]string // maps each ClusterIP to its Service's name
+	overlappingIPs map[netip.Addr]bool   // ClusterIPs within hostOwnedRanges
 }
 
 // rangeLayout says how the cluster's effective ranges differ from those in its Config. It is immutable.
 type rangeLayout struct {
-	added     []netip.Prefix // Service ranges, without the parts that the Config's ranges have
+	added     []netip.Prefix // additional Service ranges, minus the ranges in the Config
 	resolvers []netip.Prefix // the host's DNS servers inside the ranges
 	networks  []netip.Prefix // the host's own networks, addresses and routes inside the ranges
 }
@@ -79,6 +78,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 	c := n.host.clusterAddrs()
 	batch := nfnl.NewBatch()
 	hostOwned := c.layout.Load().hostOwnedRanges()
+	// Update the maps, and collect the matching changes for each family's nftables set.
 	for _, b := range n.host.boundaries {
 		var gone, fresh []nfnl.Element
 		for _, a := range removed {
@@ -112,7 +112,7 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 	}
 
 	if err := n.host.commit(batch); err != nil { // for example, a firewall has just deleted the table
-		c.tablesStale = true
+		c.tablesStale = true // repairRangeGuard rewrites the tables
 	}
 }
 
@@ -127,9 +127,11 @@ func (n *Network) updateRangeLayout() error {
 	c := n.host.clusterAddrs()
 	next := &rangeLayout{}
 	for _, b := range n.host.boundaries {
+		// Keep the added ranges of this family, minus the parts that the Config covers already.
 		added := slices.DeleteFunc(slices.Clone(c.addedRanges), func(p netip.Prefix) bool { return !b.inFamily(p.Addr()) })
 		added = subtractPrefixes(added, []netip.Prefix{b.ServiceCIDR, b.PodCIDR, b.NodeCIDR})
 		next.added = append(next.added, added...)
+		// Find the host's DNS servers and networks inside each range.
 		for _, r := range append(added, b.ServiceCIDR, b.PodCIDR) {
 			for _, a := range c.resolvers {
 				if r.Contains(a) && !slices.Contains(n.config.DataPath.Addrs, a) {
@@ -142,6 +144,7 @@ func (n *Network) updateRangeLayout() error {
 		}
 	}
 
+	// Sort the lists and remove duplicates, so that they can be compared with the old ones.
 	for _, all := range []*[]netip.Prefix{&next.added, &next.resolvers, &next.networks} {
 		slices.SortFunc(*all, comparePrefixes)
 		*all = slices.Compact(*all)
@@ -171,7 +174,7 @@ func (n *Network) updateRangeLayout() error {
 func (n *Network) repairRangeGuard(context.Context) (found []HostProblem, err error) {
 	h, c := n.host, n.host.clusterAddrs()
 	if c.tablesStale {
-		h.tablesFingerprint = ""
+		h.tablesFingerprint = "" // forces repairTables to write
 		if err := h.repairTables(); err != nil {
 			return nil, err
 		}

@@ -35,7 +35,7 @@ func readSysctl(name string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// set writes the value in the namespace of the calling thread, where it differs.
+// set writes the value in the namespace of the calling thread, unless the sysctl has it already.
 func (s sysctl) set() error {
 	have, err := readSysctl(s.name)
 	if err == nil && have == s.value {
@@ -61,7 +61,8 @@ func newSysctlWriter(log *slog.Logger) *sysctlWriter {
 }
 
 // setSysctls sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace.
-// If the network works without such a parameter, setSysctls logs it once, not again for every node and pod, and continues.
+// If the network works without such a parameter, setSysctls logs it once, not again for every node and pod, and
+// continues.
 func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 	return ns.Do(func() error {
 		for _, s := range sysctls {

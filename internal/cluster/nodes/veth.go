@@ -21,8 +21,8 @@ type vethEnd struct {
 // ensureVethPair finds the veth pair that connects two namespaces, or creates it. Ends that do not belong together are
 // deleted.
 //
-// The end of a is created first, and so has index 2 in the namespace of a node. A pod's end has index 2 in the pod's
-// namespace. So the two ends of a pod's link never have the same index, which would delay it; see waitLinkReady.
+// Both ends should have different interface indexes, because equal ones delay the link; see waitLinkReady. For a pod's
+// link they do: the pod's end gets index 2, which in a node's namespace belongs to the uplink.
 func ensureVethPair(a, b vethEnd) (atA, atB netlink.Link, err error) {
 	defer func() {
 		if err != nil {
@@ -43,6 +43,7 @@ func ensureVethPair(a, b vethEnd) (atA, atB netlink.Link, err error) {
 		return nil, nil, err
 	}
 
+	// Reuse the two links only if they are each other's peers.
 	if atA != nil && atB != nil {
 		id, err := a.GetNetNsIdByFd(int(file.Fd()))
 		if err == nil && atA.Attrs().NetNsID == id && atA.Attrs().ParentIndex == atB.Attrs().Index {

@@ -17,10 +17,12 @@ import (
 // of the machine itself, so only the user may open it.
 func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
+		// Skip if the zone is off, or if other machines are not meant to reach the cluster.
 		if b.zonePort == 0 || (b.hostNode == nil && !b.lanAccess) {
 			continue
 		}
 
+		// Queries arrive on the uplink or, with a Host node, on the link with the node's address.
 		query := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}
 		lan := h.uplink(b.isIPv6())
 		if b.hostNode != nil {
