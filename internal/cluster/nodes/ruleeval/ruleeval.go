@@ -112,6 +112,8 @@ func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
 	return o.droppedBy, nil
 }
 
+// evalChain returns what may happen to the packet in a chain, and caches it. If a rule only may match, its verdict
+// counts as one possible outcome, and the later rules are evaluated too.
 func (e *Evaluator) evalChain(name string) (o Outcome) {
 	if known, ok := e.visited[name]; ok {
 		return known
@@ -142,12 +144,14 @@ func (e *Evaluator) evalChain(name string) (o Outcome) {
 				o.droppedBy = inner.droppedBy
 			}
 			o.accepts = o.accepts || inner.accepts
+			// If the target chain returns, a goto returns from this chain too, and a jump continues with the next rule.
 			o.returns = o.returns || (verdict.Code == nfnl.Goto && inner.returns)
 			endsChain = verdict.Code == nfnl.Goto || !inner.returns
 		default:
 			o.accepts = true
 		}
 
+		// One possible accept is enough, because only certain drops are reported.
 		if o.accepts || (endsChain && surelyMatches) {
 			return o
 		}
@@ -163,7 +167,8 @@ func (e *Evaluator) recordError(err error) {
 	}
 }
 
-// evalRule returns the verdict of a rule, or nil if it has none or does not match.
+// evalRule returns the verdict of a rule, or nil if it has none or does not match. surelyMatches is false if the rule
+// depends on something unknown.
 func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, surelyMatches bool) {
 	var regs registers
 	mayAccept := &nfnl.Verdict{Code: nfnl.Accept}
@@ -197,6 +202,8 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, surelyMatches bool) 
 			var element nfnl.Element
 			element, matches, known = e.lookupElement(nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
 				u32Attr(unix.NFTA_LOOKUP_SREG))
+			// Without a destination register, this is a set membership test, which may be inverted. Otherwise it is a map, and a
+			// match without a known verdict may accept.
 			if nfnl.Attr(x.Data, unix.NFTA_LOOKUP_DREG) == nil {
 				matches = matches != (u32Attr(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
 			} else if element.Verdict != nil {
@@ -222,7 +229,7 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, surelyMatches bool) 
 			case "NFQUEUE", "SYNPROXY":
 				return mayAccept, false
 			}
-		default: // it may write any register, and may end the rule
+		default: // an unknown expression may write any register, and may end the rule
 			regs = registers{}
 			known = false
 		}
@@ -258,6 +265,7 @@ func (e *Evaluator) loadConntrack(key uint32) partialBits {
 	case unix.NFT_CT_STATE:
 		return knownBits(nfnl.NativeU32(e.conntrackState()))
 	case unix.NFT_CT_STATUS:
+		// Only the DNAT bit of the status is known.
 		status := partialBits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
 		if e.Translated {
 			status.value = status.known
@@ -267,14 +275,15 @@ func (e *Evaluator) loadConntrack(key uint32) partialBits {
 	return unknownBits(registerSize)
 }
 
-// loadHeader returns the beginning of a header of the packet.
+// loadHeader returns the first 40 bytes of a packet's header. Only the protocol, the addresses and the destination port
+// can be known.
 func (e *Evaluator) loadHeader(base uint32) partialBits {
 	h := unknownBits(40)
 	switch {
 	case base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && e.Port != 0:
 		h.writeAt(2, knownBits(binary.BigEndian.AppendUint16(nil, e.Port)))
 	case base == unix.NFT_PAYLOAD_NETWORK_HEADER:
-		protocolAt := uint32(9)
+		protocolAt := uint32(9) // offset in the IPv4 header
 		addr := netip.IPv4Unspecified()
 		if e.family == nfnl.IPv6 {
 			protocolAt = 6
@@ -290,7 +299,8 @@ func (e *Evaluator) loadHeader(base uint32) partialBits {
 	return h
 }
 
-// lookupElement asks the kernel for one element of a set, so that a long blocklist need not be read.
+// lookupElement asks the kernel for one element of a set, so that a long blocklist need not be read. The key starts at
+// the register from. known is false if the key is partly unknown, or if the lookup fails.
 func (e *Evaluator) lookupElement(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
 	var err error
 	if e.sets == nil {
@@ -312,14 +322,16 @@ func (e *Evaluator) lookupElement(name string, regs *registers, from uint32) (el
 	return element, found && !element.IntervalEnd, err == nil
 }
 
-// evalXTablesMatch evaluates a match of iptables.
+// evalXTablesMatch evaluates a match of iptables. matches is meaningful only if known is true.
 func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 	switch nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_MATCH_NAME)) {
 	case "comment":
 		return true, true
 	case "tcp", "multiport":
+		// These matches test more than the port, so only a mismatch is certain.
 		return false, e.Port != 0 && excludesPort(x, e.Port)
 	case "conntrack": // see xtables.MatchState
+		// The offsets are those of the match's data from revision 2 on. Only a plain --ctstate is evaluated.
 		const matchFlagsAt, stateMaskAt, stateSNAT = 146, 150, 1 << 6
 		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
 		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // and nothing is inverted
@@ -329,6 +341,7 @@ func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMaskAt:]))
 		matches = wanted&e.conntrackState() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
+		// Whether the connection has SNAT is unknown, so a mismatch is certain only if the rule does not list that state.
 		return matches, matches || wanted&stateSNAT == 0
 	}
 	return false, false
@@ -346,6 +359,8 @@ func excludesPort(x nfnl.Expr, port uint16) bool {
 		return len(info) > invertedAt && info[invertedAt] == 0 && !between(portsAt, portsAt+2)
 	}
 
+	// A multiport match starts with its direction and its number of ports. A range flag makes a port and the next one a
+	// range. Inverted matches are not evaluated.
 	const ofDestination, maxPorts, portsAt, isRangeAt, invertedAt = 1, 15, 2, 32, 47
 	if len(info) <= invertedAt || info[0] != ofDestination || info[invertedAt] != 0 {
 		return false
