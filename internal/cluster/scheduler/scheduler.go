@@ -26,7 +26,7 @@ type Config struct {
 // Run schedules pods until ctx is canceled.
 func Run(ctx context.Context, cfg Config) error {
 	restConfig := rest.CopyConfig(cfg.RESTConfig)
-	restConfig.QPS = -1
+	restConfig.QPS = -1 // no client-side rate limit
 	client, err := kubernetes.NewForConfig(restConfig)
 	if err != nil {
 		return fmt.Errorf("make the scheduler's client: %w", err)
