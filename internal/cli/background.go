@@ -45,6 +45,7 @@ func closeFDsOnExec() error {
 // the pods keep running, and the next start adopts them. If the start fails, previous (which may be nil) is restarted.
 func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.Config, opts run.Options,
 	previous *predecessor, stderr io.Writer) error {
+	// A background process reports its progress, and then the outcome of its start, through a pipe to its parent.
 	opts.Progress = stderr
 	finishProgress := func(error) {}
 	if fd, err := strconv.Atoi(os.Getenv(progressFDEnv)); err == nil {
@@ -85,11 +86,13 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	case <-ctx.Done():
 	}
 
+	// After SIGTERM, a handover or a failure, stop only this process and leave the pods running.
 	if !errors.Is(context.Cause(ctx), client.ErrInterrupted) || running.Replaced() {
 		forwardSignal()
 		return running.Wait()
 	}
 
+	// After Ctrl-C, do what `minato down` does: stop the pods first, and then the instance.
 	err = teardown.DownInProcess(context.WithoutCancel(ctx), inst, teardown.UnlimitedGracePeriod, stderr, func() {
 		forwardSignal()
 		<-running.Done()
@@ -154,6 +157,7 @@ func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.ExtraFiles = []*os.File{w}
+	// The first of ExtraFiles becomes descriptor 3 in the child.
 	cmd.Env = append(cmd.Environ(), progressFDEnv+"=3")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -161,6 +165,7 @@ func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 		return fmt.Errorf("start in the background: %w", err)
 	}
 
+	// Close our write end, so that reading ends with EOF if the child dies.
 	w.Close()
 	if err := awaitStart(ctx, cmd, r, detachTimeout, stderr); err != nil {
 		return fmt.Errorf("%w (log: %s)", err, inst.LogFile())
@@ -196,10 +201,11 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.
 		return errors.Join(timeoutErr, cmd.Process.Kill())
 	case err != nil:
 		return fmt.Errorf("read the progress: %w", err)
-	case sawEnd && failure == "" && ctx.Err() == nil:
+	case sawEnd && failure == "" && ctx.Err() == nil: // the instance is ready, so leave it running
 		return cmd.Process.Release()
 	}
 
+	// The start failed or was interrupted. Wait for the process to exit, and find the cause.
 	err = progress.RunWithTimeout("the background process to exit", time.Minute, cmd.Wait)
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch {
@@ -226,7 +232,8 @@ func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err er
 
 		switch {
 		case found:
-			// minato's first release leaks the pipe to containerd, so EOF may never come.
+			// Read the error text after the marker, but only for a moment. minato's first release leaks the pipe to containerd,
+			// so EOF may never come.
 			if pipe, ok := r.(*os.File); ok {
 				_ = pipe.SetReadDeadline(time.Now().Add(3 * time.Second))
 			}
@@ -270,6 +277,7 @@ func kubeconfigPath(flagValue string) string {
 		return list[0]
 	}
 
+	// Under sudo, HOME may be root's, so prefer the invoking user's entry in the user database.
 	home, err := os.UserHomeDir()
 	if u, lookErr := user.LookupId(strconv.Itoa(fileOwner().UID)); lookErr == nil {
 		home = u.HomeDir

@@ -63,6 +63,7 @@ func writeBackup(ctx context.Context, inst instance.Instance, file string) (obje
 	defer os.Remove(f.Name()) // a no-op after a successful rename
 	defer f.Close()
 
+	// A running instance has the store open, so ask it for the backup. Otherwise read the state from disk.
 	_, err = controlsocket.NewClient(inst.ControlSocket()).Get(ctx, "/backup", nil, f)
 	if errors.Is(err, controlsocket.ErrNotRunning) {
 		err = backup.Write(ctx, inst, f)

@@ -34,13 +34,14 @@ func readConfigFile(c *cobra.Command, file string) (config configFile, err error
 			values = []string{""}
 		}
 
+		// Adapt the values to the flag's type. An unknown flag is reported by Set below.
 		if f := c.Flags().Lookup(s.Name); f != nil {
 			kind := f.Value.Type()
 			switch {
 			case kind == "stringSlice" || kind == "stringArray":
 				// These flags accept any number of values.
 			case len(values) > 1:
-				_, err := s.SingleValue()
+				_, err := s.SingleValue() // called for its error: this flag takes no list
 				return err
 			case kind == "bool":
 				values = []string{flagfile.NormalizeBool(values[0])}
@@ -72,6 +73,7 @@ func (f configFile) addErrorLocation(err error) error {
 		return nil
 	}
 
+	// Guess the responsible flags from the error's text. An error about nodes may not name its flag.
 	mentionedFlags := flagPattern.FindAllString(err.Error(), -1)
 	if nodeWordPattern.MatchString(err.Error()) {
 		mentionedFlags = append(mentionedFlags, "--node", "--nodes")
@@ -84,6 +86,7 @@ func (f configFile) addErrorLocation(err error) error {
 			}
 
 			located := s.WrapError(fmt.Errorf("%s: %w", s.Name, err))
+			// Keep the exit code of a usage error.
 			if exit := new(client.ExitError); errors.As(err, &exit) {
 				return &client.ExitError{Code: exit.Code, Err: located}
 			}

@@ -25,6 +25,7 @@ func doctorCommand(o *options) *cobra.Command {
 			return nil, err
 		}
 
+		// Without permission to read the saved settings, check with the defaults and mark the results that depend on them.
 		cfg, _, err := inst.LoadConfig()
 		configUnreadable := errors.Is(err, fs.ErrPermission)
 		if err != nil && !configUnreadable {

@@ -78,6 +78,7 @@ func deleteCommand(o *options) *cobra.Command {
 				return err
 			}
 
+			// Find out beforehand whether the instance exists. This only selects the final message.
 			_, hasConfig, configErr := inst.LoadConfig()
 			_, imagesErr := os.Stat(inst.ImagesDir())
 			nothingToDelete := configErr == nil && !hasConfig && imagesErr != nil
@@ -86,6 +87,7 @@ func deleteCommand(o *options) *cobra.Command {
 				return err
 			}
 
+			// Warn if the nftables files that are loaded at boot still contain copies of minato's tables.
 			savedTables, _ := doctor.CheckSavedTables(c.Context(), doctor.Host{}, doctor.Options{})
 			if savedTables.Fix != "" {
 				fmt.Fprintf(c.ErrOrStderr(), "warning: %s\n  %s\n", savedTables.Message, savedTables.Fix)

@@ -163,6 +163,7 @@ func (o *options) loadImage(c *cobra.Command, source string) error {
 	}
 
 	names, err := socket.LoadImages(c.Context(), r)
+	// If producing the archive failed, report that cause without the upload errors that wrap it.
 	var sourceErr imageSourceError
 	if errors.As(err, &sourceErr) {
 		err = sourceErr
@@ -180,6 +181,7 @@ func (o *options) loadImage(c *cobra.Command, source string) error {
 // openImage returns source as an image archive. source is an archive file, a directory with an OCI layout, or the name
 // of an image in Docker or Podman.
 func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
+	// fileProblem says why source is not usable as a file. It starts the error if source is not an image name either.
 	fileProblem := "there is no such file"
 	info, err := os.Stat(source)
 	switch {
@@ -191,7 +193,8 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 		return os.Open(source)
 	case images.IsOCILayout(source):
 		return pipeArchive(func(w io.Writer) error { return images.ArchiveOCILayout(w, source) }), nil
-	case !strings.Contains(source, ":"): // an image is often named after its directory, so a tag selects the image
+	case !strings.Contains(source, ":"):
+		// A directory without an image. With a tag, as in myapp:dev, the user did not mean the directory.
 		fileProblem = "the directory is not an OCI layout (no index.json and blobs)"
 	}
 

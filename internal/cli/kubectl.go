@@ -50,6 +50,7 @@ func kubectlCommand(o *options) *cobra.Command {
 				o.WarnOtherInstances(os.Stderr)
 			}
 
+			// Point kubectl at the instance. Prefer the instance's own kubeconfig if this user may read it.
 			switch {
 			case isReadable(inst.KubeconfigPath()):
 				os.Setenv("KUBECONFIG", inst.KubeconfigPath())
@@ -87,7 +88,7 @@ func cutInstanceFlags(args []string) (flags map[string]string, rest []string) {
 		case len(args) > 1:
 			flags[flag] = args[1]
 			args = args[2:]
-		default:
+		default: // the flag is the last argument, and has no value
 			return flags, args
 		}
 	}

@@ -194,6 +194,7 @@ func (o *options) execOnNode(ctx context.Context, name string, argv []string) er
 
 	binary, err := exec.LookPath(argv[0])
 	if err == nil {
+		// Exec returns only on failure, so err is never nil below.
 		err = netns.FromPath(node.Netns).Do(func() error { return syscall.Exec(binary, argv, os.Environ()) })
 	}
 	return fmt.Errorf("run %s on node %s: %w", argv[0], name, err)

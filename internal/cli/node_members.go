@@ -27,6 +27,7 @@ func (o *options) addNodeCommand() *cobra.Command {
 		Example: "  sudo minato node add\n  sudo minato node add edge=172.30.0.50",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: client.WithGracefulInterrupt(func(c *cobra.Command, args []string) error {
+			// Without an argument, the name stays empty, and WithNode chooses one.
 			node, err := parseNode(strings.Join(args, ""))
 			if err != nil {
 				return client.UsageError(fmt.Errorf("invalid node %q: %w", args[0], err))
@@ -88,6 +89,7 @@ func (o *options) drainNode(
 		return err
 	}
 
+	// Condition is set by a simulated failure. A paused node is still on the network; a stopped or killed one is not.
 	paused := node.Condition == fleet.AgentPaused
 	opts.NodeUnreachable = node.Condition != "" && !paused
 	if err := api.Drain(ctx, opts); err != nil {
@@ -98,6 +100,7 @@ func (o *options) drainNode(
 	if err != nil {
 		return err
 	}
+	// Move the traffic away with "stop". A paused agent applies no changes, so resume it first.
 	if paused {
 		if _, err := socket.ChangeNode(ctx, "start", opts.Node, 0); err != nil {
 			return err

@@ -47,6 +47,7 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 		return err
 	}
 
+	// A pidfd lets us wait for this process later, even if its PID is reused.
 	pidfd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return fmt.Errorf("find process %d, which runs the cluster: %w", pid, err)
@@ -66,6 +67,7 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 		return fmt.Errorf("find the minato binary: %w", err)
 	}
 
+	// The successor reads its nodes from the saved configuration.
 	cfg := old
 	cfg.Nodes = next.Nodes
 	cfg.NodesChanged = true
@@ -75,6 +77,7 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 
 	start := func() error { return settings.startReplacement(ctx, inst, exe, stderr) }
 	if err = start(); err != nil {
+		// Restore the configuration. If the old process has already stopped serving, start one with the old nodes.
 		rollbackErr := inst.SaveConfig(old)
 		if rollbackErr == nil && !isReadyInProcess(inst, pid) {
 			fmt.Fprintln(stderr, "minato: rolling back to the previous nodes")
@@ -86,6 +89,8 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 		err = fmt.Errorf("the cluster keeps its nodes: %w", err)
 	}
 
+	// An old process that ran in the foreground takes the instance back from its successor (see resumeInForeground). From
+	// here on, err holds the failure of a start that was rolled back.
 	if !settings.detached && !isReadyInProcess(inst, pid) {
 		if err := awaitForegroundProcess(ctx, inst, pid, pidfd, stderr); err != nil {
 			return err
@@ -134,6 +139,7 @@ func readLaunchSettings(pid int) (launchSettings, error) {
 	settings.detached = slices.ContainsFunc(environ, isProgressFD)
 	settings.environment = slices.DeleteFunc(environ, isProgressFD)
 
+	// Parse only --log-level from the command line, and ignore all other flags.
 	c := &cobra.Command{FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
 	c.Flags().Var(client.SingleValue(&settings.logLevel, "info", parseLogLevel), "log-level", "")
 	err = c.ParseFlags(cmdline)
@@ -166,6 +172,7 @@ func upReplaceArgs(inst instance.Instance, level slog.Level) []string {
 // resumeInForeground re-executes this process to take the instance back after `minato node add` or `remove` has
 // replaced it. It returns nil if no node change is in progress.
 func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.Level) error {
+	// The node command holds this lock for the whole change, so a failure to take it means that a change is running.
 	nodesAreChanging := func() bool {
 		unlock, err := inst.LockNodes()
 		if err == nil {
@@ -184,6 +191,7 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 		}
 	}
 
+	// Exec returns only on failure. The slice's capacity is limited so that append does not overwrite os.Args.
 	exe, err := os.Executable()
 	if err == nil {
 		argv := append(os.Args[:1:1], upReplaceArgs(inst, level)...)

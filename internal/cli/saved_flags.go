@@ -12,6 +12,7 @@ import (
 
 // rememberedFlags returns the flags that still apply from an earlier start, although they were not given this time.
 func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags []string) {
+	// Compute the flags of a default configuration with the same IP families. They are not worth reporting.
 	defaultCfg := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
 	for _, f := range cfg.Families {
 		defaultCfg.Families = append(defaultCfg.Families, instance.Family{IPv6: f.IPv6})
@@ -25,9 +26,11 @@ func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags [
 		switch {
 		case given(name):
 			continue
-		case name != "ip-family" && slices.Contains(defaults, flag): // defaultCfg copies the IP families of cfg
+		case name != "ip-family" && slices.Contains(defaults, flag):
+			// A default value. --ip-family is exempt, because defaults copies it from cfg.
 			continue
 		case isNodeFlag && (given("node") || given("nodes") || cfg.HostIsNode):
+			// The nodes are given this time, or this machine is the only node.
 			continue
 		case name == "node-cidr" && cfg.HostIsNode: // the CIDR comes from the machine's own network
 			continue
@@ -39,6 +42,7 @@ func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags [
 
 // flagsForConfig returns the `minato up` flags that would produce cfg.
 func flagsForConfig(cfg instance.Config) (flags []string) {
+	// add omits zero values, and writes a true boolean without a value.
 	add := func(name, value string) {
 		if value == "true" {
 			flags = append(flags, "--"+name)

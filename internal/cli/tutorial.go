@@ -166,6 +166,7 @@ func (t *tutorialRun) listLessons(ctx context.Context) error {
 // started or its progress cannot be read.
 func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, lesson tutorial.Lesson) string {
 	started, step, err := guide.LoadProgress(ctx, host, lesson.Name)
+	// step is the last one completed. If there is none, IndexFunc returns -1, which gives 0.
 	stepsDone := slices.IndexFunc(lesson.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
 	switch {
 	case err != nil || !started:
@@ -357,7 +358,8 @@ func (t *tutorialRun) cleanUpLessons(
 	var errs []error
 	startedLessons := 0
 	for _, lesson := range lessons {
-		// A foreign namespace with a lesson's name is an error only if the user has named that lesson.
+		// A namespace may have a lesson's name without having been created by the tutorial. That is an error only if the user
+		// has named this lesson.
 		started, _, err := guide.LoadProgress(ctx, host, lesson.Name)
 		isForeign := errors.Is(err, guide.ErrForeignNamespace)
 		if err != nil && (!isForeign || len(lessons) == 1) {

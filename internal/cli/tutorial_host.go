@@ -38,7 +38,7 @@ func (t *tutorialRun) newHost(ctx context.Context) (*tutorialHost, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := t.options.fetchNodes(ctx); err != nil {
+	if _, err := t.options.fetchNodes(ctx); err != nil { // only to check that the instance is running
 		return nil, err
 	}
 

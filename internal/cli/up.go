@@ -40,6 +40,8 @@ type upFlags struct {
 	nodeCIDR, podCIDR, serviceCIDR []netip.Prefix
 }
 
+// upCommand returns `minato up`. With --detach, it starts a child process that runs the same command again. In a
+// container, the main process likewise runs the instance as its child.
 func upCommand(o *options) *cobra.Command {
 	f := &upFlags{}
 	c := newUpCommand(f)
@@ -51,7 +53,7 @@ func upCommand(o *options) *cobra.Command {
 			if file, err = readConfigFile(c, f.configPath); err != nil {
 				return client.UsageError(err)
 			}
-			// children must not read the file again, as it may be a pipe
+			// Pass the settings to a child process as flags. It must not read the file again, which may be a pipe.
 			args = slices.Concat(args, file.args, []string{"--config="})
 		}
 
@@ -74,8 +76,9 @@ func upCommand(o *options) *cobra.Command {
 			return file.addErrorLocation(err)
 		}
 
+		// detached is true in the background child. Its parent has already printed the notes and run the checks.
 		_, detached := os.LookupEnv(progressFDEnv)
-		if !detached { // the parent of a background process has already checked
+		if !detached {
 			f.printSettingNotes(c, cfg)
 			if err := teardown.FreeDiskSpace(c.Context(), inst, doctor.MinFreeDiskBytes, c.ErrOrStderr()); err != nil {
 				return err
@@ -89,6 +92,8 @@ func upCommand(o *options) *cobra.Command {
 			return err
 		}
 
+		// Remember the process that is being replaced, to restart it if this start fails. previous stays nil otherwise, which
+		// rollBackOnError allows.
 		var previous *predecessor
 		if f.replace && !detached {
 			previous = findPredecessor(inst, c.ErrOrStderr())
@@ -110,6 +115,7 @@ func upCommand(o *options) *cobra.Command {
 			log.Warn("restarting", "error", err)
 			return restartProcess(inst, f.logLevel.String())
 		}
+		// The instance may have stopped because `minato node add` or `remove` replaced this process. If so, take it back.
 		if err == nil && !detached {
 			return resumeInForeground(c.Context(), inst, f.logLevel)
 		}

@@ -54,6 +54,7 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 		return cfg, immutableFlagError(inst, "--host")
 	}
 
+	// With --host, the only node is this machine, so its name and addresses come from the machine.
 	var routers []netip.Addr
 	if cfg.HostIsNode {
 		if given("node-cidr") || (given("nodes") && f.numNodes != 1) {
@@ -61,6 +62,7 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 				errors.New("--host uses this machine as the only node; remove --nodes and --node-cidr"))
 		}
 
+		// Remember which addresses the user chose with --node, as opposed to those that are detected.
 		for i, n := range f.cfg.Nodes {
 			cfg.Nodes[i].ExplicitAddrs = n.Addrs
 		}
@@ -68,7 +70,8 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 		cfg, routers, err = machine.ConfigureHostNode(cfg)
 		if err != nil {
 			if f.requestsNewHostAddr(saved) {
-				// Drop the error's identity, so that awaitConfig does not wait for an address that was never used.
+				// Keep only the error's text. Otherwise awaitConfig would take a mistyped address for a network that is not up yet,
+				// and wait.
 				return cfg, client.UsageError(errors.New(err.Error()))
 			}
 			return cfg, err
@@ -79,6 +82,7 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 		return cfg, client.UsageError(err)
 	}
 
+	// An existing instance cannot change its nodes, its CIDRs or its domain.
 	changedFlag := saved.ChangedImmutableFlag(cfg)
 	switch {
 	case !exists || changedFlag == "":
@@ -132,9 +136,11 @@ func (f *upFlags) applyTo(cfg *instance.Config, given func(flag string) bool) er
 	setIf(given("shutdown-grace"), &cfg.ShutdownGracePeriod, f.cfg.ShutdownGracePeriod)
 	setIf(given("registry-hosts"), &cfg.RegistryHostsDir, f.cfg.RegistryHostsDir)
 
+	// These two also get their defaults here if nothing is saved yet.
 	setIf(cfg.Kubeconfig == "" || given("kubeconfig"), &cfg.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
 	setIf(given("ip-family") || len(cfg.Families) == 0, &cfg.Families, f.cfg.Families)
 
+	// SetRanges writes into the slice, which may still be shared with the saved configuration.
 	cfg.Families = slices.Clone(cfg.Families)
 	return errors.Join(
 		instance.SetRanges(cfg.Families, "node-cidr", f.nodeCIDR,
@@ -154,6 +160,7 @@ func setIf[T any](condition bool, field *T, value T) {
 // completeConfig fills in defaults, and validates the addresses that the user chose. routers are the addresses of other
 // machines on the nodes' network.
 func (f *upFlags) completeConfig(cfg *instance.Config, saved instance.Config, routers []netip.Addr) (err error) {
+	// With --host, every address given with --node must exist on this machine.
 	for _, n := range f.cfg.Nodes {
 		for _, a := range n.Addrs {
 			if cfg.HostIsNode && !slices.Contains(cfg.Nodes[0].Addrs, a) {
@@ -163,8 +170,13 @@ func (f *upFlags) completeConfig(cfg *instance.Config, saved instance.Config, ro
 		}
 	}
 
-	if *cfg, err = cfg.Complete(f.numNodes); err != nil || len(f.cfg.LoadBalancerRanges) == 0 {
+	if *cfg, err = cfg.Complete(f.numNodes); err != nil {
 		return err
+	}
+
+	// Check --lb-range only if it was given this time.
+	if len(f.cfg.LoadBalancerRanges) == 0 {
+		return nil
 	}
 	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, saved.LoadBalancerRanges) {
 		return nil // the machine may have changed networks since; status and Events report that

@@ -25,6 +25,7 @@ func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Con
 	}
 
 	versionChanged := exists && saved.KubernetesVersion != kubeversion.Minor
+	// Without --replace, run.Up refuses an instance that is already running, so no backup is needed then.
 	if versionChanged && (opts.Replace || !client.IsRunning(inst)) {
 		if err := backUpOnce(ctx, inst, opts.Progress); err != nil {
 			return nil, fmt.Errorf("the cluster was not upgraded, because its backup has failed: %w", err)
@@ -94,6 +95,7 @@ func (p *predecessor) rollBackOnError(ctx context.Context, startErr error, stder
 	}
 	defer p.binary.Close()
 
+	// Do not roll back if the start succeeded, if the user stopped it, or if the predecessor is still serving.
 	if startErr == nil || ctx.Err() != nil || errors.Is(startErr, errStopped) || isReadyInProcess(p.inst, p.pid) {
 		return startErr
 	}
@@ -117,7 +119,8 @@ func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
 	}
 	defer os.RemoveAll(dir)
 
-	link := filepath.Join(dir, "minato") // the link's name becomes the process name
+	// The binary's file may be deleted, so run it through our open descriptor. The link's name becomes the process name.
+	link := filepath.Join(dir, "minato")
 	openBinary := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.binary.Fd())
 	if err := os.Symlink(openBinary, link); err != nil {
 		return err
@@ -132,6 +135,7 @@ func (p *predecessor) restoreSettings() error {
 		return err
 	}
 
+	// If the predecessor itself still holds the lock, it is safe to save without it.
 	unlock, err := p.inst.Lock()
 	if err == nil {
 		defer unlock()

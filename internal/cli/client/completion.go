@@ -45,6 +45,7 @@ func (o *Options) addNameCompletions(c *cobra.Command) {
 		_ = c.RegisterFlagCompletionFunc("node", o.completeNodeNames)
 	}
 
+	// Take the first placeholder of the usage line, such as NODE in "stop NODE".
 	firstArg, _, _ := strings.Cut(strings.TrimPrefix(c.Use, c.Name()+" "), " ")
 	switch {
 	case firstArg == "NODE":

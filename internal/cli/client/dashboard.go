@@ -45,6 +45,7 @@ func dashboardCommand(o *Options) *cobra.Command {
 				return fmt.Errorf("listen on %s: %w; choose another address with --listen", listen, err)
 			}
 
+			// There is no login. The page is served only below a random path, which acts as its password.
 			secretPath := "/" + rand.Text()
 			address := listener.Addr().(*net.TCPAddr).AddrPort()
 			url := "http://" + browserAddress(address).String() + secretPath + "/"
@@ -94,7 +95,7 @@ func newDashboardHandler(ctx context.Context, target *Target, namespace string) 
 		if err != nil {
 			return nil, err
 		}
-		_, err = client.Nodes(ctx)
+		_, err = client.Nodes(ctx) // only to check that the instance is running
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), err
 	}
 
@@ -104,6 +105,7 @@ func newDashboardHandler(ctx context.Context, target *Target, namespace string) 
 		return dashboard.FilterNamespace(namespace, client.DashboardHandler()), nil
 	}
 
+	// The target is not a `minato up` instance, so read its objects and build the dashboard in this process.
 	clusterMirror, err := mirror.New(ctx, target.Kubeconfig, target.Context)
 	if err != nil {
 		return nil, err

@@ -26,6 +26,7 @@ func diffCommand(o *Options) *cobra.Command {
 				})
 			}
 
+			// There are no minato pods to ask, so ask a `minato up` instance.
 			if err := rejectClusterFlags(c); err != nil {
 				return err
 			}

@@ -36,6 +36,7 @@ func DoctorCommand(o *Options, checkMachine func(*cobra.Command) ([]checklist.Re
 	c.RunE = WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		var results []checklist.Result
 		var err error
+		// Check either minato in a cluster, or this machine.
 		if checkMachine == nil || cluster.IsCluster() {
 			err = cluster.withCluster(func(in *installed.Cluster) (_ bool, err error) {
 				results, err = in.Doctor(c.Context())

@@ -69,6 +69,7 @@ func explainCommand(o *Options) *cobra.Command {
 				return e.checkInstance(c, o)
 			}
 
+			// Ask the instance on this machine about one connection.
 			values := url.Values{
 				"dest":      {q.To},
 				"from":      {q.From},
@@ -109,7 +110,8 @@ func explainCommand(o *Options) *cobra.Command {
 	return c
 }
 
-// parseArgs reads the destination from args, and rejects invalid flag combinations.
+// parseArgs reads the destination from args, and rejects invalid flag combinations. It also sets --all if another flag
+// implies it, and moves manifest paths from args to e.files.
 func (e *explainFlags) parseArgs(args []string) error {
 	e.all = e.all || e.allNamespaces || e.calls
 	args = e.files.extractPaths(args, !e.all)
@@ -122,7 +124,7 @@ func (e *explainFlags) parseArgs(args []string) error {
 		return errors.New("explain needs a destination, such as web:80, or --all to check every Service")
 	case !e.all:
 		e.query.To = args[0]
-	case len(args) > 0:
+	case len(args) > 0: // from here on, --all is set
 		return errors.New("--all and -A check every Service, so they take no destination; use -n to set the namespace of a " +
 			"destination")
 	case e.query.From != "" || e.query.Protocol != "":
@@ -159,6 +161,7 @@ func (e *explainFlags) explainInCluster(c *cobra.Command) error {
 		return err
 	}
 
+	// Print the result even if the probe fails. The probe's error then takes precedence over the result's exit code.
 	probeErr := e.probe.runInCluster(c, e.target, cluster, e.query, &result)
 	printErr := printResult(c.OutOrStdout(), e.output, result, e.text.writeResult, result.ExitCode(e.strict))
 	return cmp.Or(probeErr, printErr)

@@ -49,6 +49,7 @@ func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error 
 		report.Calls = nil
 	}
 
+	// printResult does not know SARIF and GitHub annotations, so pass them as text with their own write functions.
 	output := e.output
 	writeText := e.text.writeReport
 	switch output {

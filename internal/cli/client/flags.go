@@ -65,6 +65,8 @@ func AppendList[T any](field *[]T, text string, parse func(string) (T, error)) e
 // as octal.
 func NumberValue[T int | uint16](field *T, initial, maxValue T) *flagValue {
 	v := SingleValue(field, fmt.Sprint(initial), func(text string) (T, error) {
+		// Try decimal first, and then prefixes such as 0x. On overflow, ParseInt returns the nearest int64, which fails the
+		// range check.
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
 			n, err = strconv.ParseInt(text, 0, 64)

@@ -33,6 +33,7 @@ func flowsCommand(o *Options) *cobra.Command {
 				})
 			}
 
+			// There are no minato pods to ask, so ask a `minato up` instance.
 			if err := rejectClusterFlags(c); err != nil {
 				return err
 			}

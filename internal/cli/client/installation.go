@@ -28,12 +28,14 @@ func (o *Options) AddInstallationFlags(c *cobra.Command, i *Installation) {
 		"namespace in which minato is installed (default: auto-detect)")
 }
 
-// usesPods reports whether the command should query minato's pods in a cluster. If not, it queries an instance with
-// printResponse. podFlags names the command's flags that apply only to pods.
+// usesPods reports whether the command should query minato's pods in a cluster. If not, the command should query an
+// instance with printResponse. podFlags names the command's flags that apply only to pods.
 func (i *Installation) usesPods(podFlags ...string) bool {
 	if !i.IsCluster() {
 		return false
 	}
+	// The kubeconfig may point to a `minato up` instance. Check that, unless a flag for pods was given, and keep the
+	// client for printResponse.
 	if rejectClusterFlags(i.command, podFlags...) == nil {
 		i.remote = i.remoteInstance(i.command.Context())
 	}

@@ -66,6 +66,7 @@ func (o *Options) addStartHint(c *cobra.Command) {
 			err := run(c, args)
 			if errors.Is(err, controlsocket.ErrNotRunning) {
 				err = fmt.Errorf("%w; start it with `sudo minato up%s`", err, o.NameFlag())
+				// Only commands with --context can query another cluster.
 				if c.Flags().Lookup("context") != nil {
 					err = fmt.Errorf("%w, or ask a cluster with --kubeconfig", err)
 				}

@@ -70,8 +70,7 @@ func isInvalidHost(host string) bool {
 func (m *manifestFlags) hasInput() bool { return len(m.Paths)+len(m.Kustomizations) > 0 }
 
 // extractPaths adds the positional arguments that name manifests to m.Paths, and returns the others. Such arguments
-// appear when the shell expands `-f *.yaml`. If a destination is needed and all arguments are paths, the first one that
-// does not look like a manifest is returned as the destination.
+// appear when the shell expands `-f *.yaml`. needsDestination says that one argument must remain as the destination.
 func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (others []string) {
 	if !m.hasInput() {
 		return args
@@ -89,8 +88,10 @@ func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (othe
 		}
 	}
 
+	// If no argument is left for the destination, one was mistaken for a path: a directory may have the same name as a
+	// Service. Take back the first path that is not named like a manifest.
 	i := slices.IndexFunc(paths, func(path string) bool { return !repository.HasManifestName(path) })
-	if needsDestination && len(others) == 0 && i >= 0 { // a directory may have the same name as a Service
+	if needsDestination && len(others) == 0 && i >= 0 {
 		others = []string{paths[i]}
 		paths = slices.Delete(paths, i, i+1)
 	}

@@ -49,7 +49,7 @@ func migrateIngressCommand(o *Options) *cobra.Command {
 			"  helm template ingress-nginx ./chart | minato migrate ingress --strict -f - -f apps/",
 		RunE: func(c *cobra.Command, args []string) error {
 			if f.files.hasInput() {
-				f.files.Paths = append(f.files.Paths, args...)
+				f.files.Paths = append(f.files.Paths, args...) // the shell has expanded `-f *.yaml`
 			} else if err := cobra.NoArgs(c, args); err != nil {
 				return UsageError(err)
 			}
@@ -106,7 +106,7 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 	}
 
 	switch {
-	case !f.valuesOnly:
+	case !f.valuesOnly: // print the report in any case, and return err afterwards
 		writeText := func(w io.Writer, migration ingress.Migration) error { return migration.WriteText(w) }
 		return cmp.Or(printResult(c.OutOrStdout(), f.output, migration, writeText, 0), err)
 	case err != nil: // print no values, so that a script cannot install them

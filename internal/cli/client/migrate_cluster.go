@@ -47,6 +47,7 @@ func migrateClusterCommand(o *Options) *cobra.Command {
 			if err := m.checkFlags(c); err != nil {
 				return UsageError(err)
 			}
+			// The display name differs from the name only in `kubectl minato`.
 			m.isPlugin = c.Root().DisplayName() != c.Root().Name()
 			return m.run(c.Context(), c.OutOrStdout(), c.ErrOrStderr())
 		}),
@@ -117,7 +118,7 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 	case m.toRevert != nil:
 		m.Direction = cutover.Revert
 		m.Components = m.toRevert
-	default:
+	default: // a dry run
 		for _, name := range []string{"node", "force", "skip-verify", "timeout"} {
 			if c.Flags().Changed(name) {
 				return fmt.Errorf("--%s has no effect without --switch or --revert", name)
@@ -142,7 +143,7 @@ func (m *clusterMigration) checkFlags(c *cobra.Command) error {
 }
 
 // run performs the migration or rollback, if one was requested. It then prints the preflight report on the cluster's
-// current state, except after a migration with text output.
+// current state. After a migration, that report is printed only as JSON or YAML.
 func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) error {
 	restConfig, err := kube.UserConfig(m.target.Kubeconfig, m.target.Context)
 	if err != nil {
@@ -172,6 +173,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		}
 	}
 
+	// Direction is empty in a dry run.
 	if m.Direction != "" {
 		if err := cutover.Run(ctx, m.Config); err != nil || m.output == controlsocket.OutputText {
 			return err
@@ -196,6 +198,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		err = controlsocket.Encode(out, m.output, report)
 	}
 
+	// Blocking findings fail only a dry run.
 	if err == nil && m.Direction == "" && len(report.Blocked) > 0 {
 		return &ExitError{Code: ExitFailed}
 	}

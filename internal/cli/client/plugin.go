@@ -26,7 +26,7 @@ func AdaptToBinaryName(program string, root *cobra.Command, args []string) []str
 	return args
 }
 
-// nameAsPlugin makes the help texts refer to the command as "kubectl minato".
+// nameAsPlugin makes the help texts refer to the command as "kubectl minato". A second call does nothing.
 func nameAsPlugin(root *cobra.Command) {
 	if root.Annotations == nil {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl minato"}

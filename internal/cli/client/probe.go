@@ -72,6 +72,7 @@ func (p *probeFlags) runInCluster(c *cobra.Command, target Target, cluster *remo
 		return nil
 	}
 
+	// The probe may create a pod in the cluster, so Ctrl-C must not kill it halfway.
 	probe := WithGracefulInterrupt(func(c *cobra.Command, _ []string) error {
 		cfg := incluster.Config{
 			Kubeconfig: target.Kubeconfig,
@@ -81,11 +82,13 @@ func (p *probeFlags) runInCluster(c *cobra.Command, target Target, cluster *remo
 			Notify:     probeNotifier(c),
 		}
 
+		// If minato is installed in the cluster, prefer its image unless the user has named one.
 		installation, err := installed.Open(target.Kubeconfig, target.Context, "")
 		if err == nil && !c.Flags().Changed("probe-image") {
 			cfg.AgentImage = installation.Image(c.Context())
 		}
 
+		// The callback lets the probe explain another destination for the same client.
 		return incluster.Probe(c.Context(), cfg, result, func(to string) (explain.Result, error) {
 			q.To = to
 			return cluster.Explain(q)

@@ -142,7 +142,7 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 		MaxSessions: tunnel.MaxUDPClients,
 		OnError:     func(_ net.Addr, err error) { logLine(err.Error()) },
 	})
-	defer forwarder.Shutdown(false)
+	defer forwarder.Shutdown(false) // false: no other process takes over the ports
 
 	var urls []string
 	for _, p := range ports {
@@ -150,7 +150,7 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 		target.Port = p.Port
 		target.Protocol = p.Protocol
 		dial := func(context.Context) (net.Conn, error) {
-			// Use the command's context, so that Ctrl-C cancels the dial before the listeners are closed.
+			// Use the command's context, so that its end cancels the dial before the listeners are closed.
 			conn, err := api.Dial(c.Context(), target)
 			if err != nil {
 				logLine(err.Error())

@@ -38,6 +38,7 @@ func showCommand(o *Options) *cobra.Command {
 			}
 
 			selector := strings.Join(args[1:], "")
+			// In an ordinary cluster, ask one of minato's pods. Only they support --pod.
 			if cluster.usesPods("pod") {
 				q := controlsocket.Query{Node: node, Selector: selector, Output: output}
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
@@ -50,6 +51,7 @@ func showCommand(o *Options) *cobra.Command {
 				})
 			}
 
+			// Otherwise, ask a `minato up` instance.
 			if err := rejectClusterFlags(c, "pod"); err != nil {
 				return err
 			}

@@ -36,7 +36,7 @@ func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra
 		go func() { // exits on the first signal, or when the command returns
 			select {
 			case s := <-signals:
-				signal.Stop(signals)
+				signal.Stop(signals) // restores the default action, so a second signal kills the process
 				if s == os.Interrupt {
 					cancel(ErrInterrupted)
 				} else {
@@ -48,6 +48,7 @@ func WithGracefulInterrupt(run func(*cobra.Command, []string) error) func(*cobra
 
 		c.SetContext(ctx)
 		err := run(c, args)
+		// After a signal, report the signal instead of the error that the cancellation caused.
 		if err != nil && ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

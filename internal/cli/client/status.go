@@ -31,6 +31,7 @@ func statusCommand(o *Options) *cobra.Command {
 		RunE: func(c *cobra.Command, _ []string) error {
 			text.adaptToTerminal(c, output)
 			out := c.OutOrStdout()
+			// In an ordinary cluster, ask minato's pods. Only they support --node.
 			if cluster.usesPods("node") {
 				query := controlsocket.Query{
 					Node:    node,
@@ -44,6 +45,7 @@ func statusCommand(o *Options) *cobra.Command {
 				})
 			}
 
+			// Otherwise, ask a `minato up` instance.
 			if err := rejectClusterFlags(c, "node"); err != nil {
 				return err
 			}

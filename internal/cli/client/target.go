@@ -39,6 +39,7 @@ func (t *Target) IsCluster() bool {
 		return true
 	}
 
+	// minato itself defaults to the instance, and so does the plugin with --name. Only the plugin has a display name.
 	o := t.options
 	isPlugin := t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] != ""
 	if !isPlugin || o.NameGiven() {
@@ -49,10 +50,14 @@ func (t *Target) IsCluster() bool {
 	if err != nil {
 		return false // the request to the instance will report this error
 	}
+	// The plugin follows kubectl's current context if that names another cluster.
 	if current := kube.CurrentContext(); current != "" && current != inst.KubeContext() {
 		return true
 	}
-	return o.standalone && !isReachable(inst) // the instance may belong to another user, or run on another machine
+
+	// The context is the instance's own, or there is none. The standalone plugin still uses the API if it cannot reach
+	// the control socket: the instance may belong to another user, or run on another machine.
+	return o.standalone && !isReachable(inst)
 }
 
 // remoteInstance returns a client that reaches a `minato up` instance through its Kubernetes API. It returns nil for
@@ -68,6 +73,7 @@ func (t *Target) remoteInstance(ctx context.Context) *controlsocket.Client {
 	defer cancel()
 
 	client := controlsocket.NewAPIClient(api, transport)
+	// Only a `minato up` instance answers this request.
 	if nodes, err := client.Nodes(ctx); err != nil || len(nodes) == 0 {
 		return nil
 	}

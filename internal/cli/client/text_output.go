@@ -24,7 +24,7 @@ func (t *textOutput) addVerboseFlag(c *cobra.Command, usage string) {
 }
 
 // adaptToTerminal records the terminal's width if c writes text to a terminal, and wraps c's output in a colorWriter.
-// That writer also escapes control characters, because instances of older releases do not.
+// That writer also escapes control characters, because an instance of an older release sends them unescaped.
 func (t *textOutput) adaptToTerminal(c *cobra.Command, output string) {
 	if output != controlsocket.OutputText {
 		return
@@ -85,10 +85,10 @@ func (w *colorWriter) Write(b []byte) (int, error) {
 // header.
 func (w *colorWriter) colorLine(text string) string {
 	switch {
-	case strings.HasSuffix(text, "   STATE"):
+	case strings.HasSuffix(text, "   STATE"): // a table's header; STATE is its last column
 		w.stateColumn = strings.LastIndex(text, "STATE")
 		return text
-	case w.stateColumn < 0 || len(text) <= w.stateColumn:
+	case w.stateColumn < 0 || len(text) <= w.stateColumn: // outside a table, or a short line that ends the table
 		w.stateColumn = -1
 		return w.colorLabel(text)
 	}

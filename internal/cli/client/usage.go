@@ -13,6 +13,7 @@ import (
 // installUsageErrors makes c and its subcommands reject invalid arguments with exit code 2 and a hint.
 func installUsageErrors(c *cobra.Command) {
 	if c.HasSubCommands() {
+		// cobra validates arguments only for runnable commands, so a command group gets a RunE that prints its help.
 		c.Args = rejectUnknownCommand
 		c.SuggestionsMinimumDistance = 2
 		c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
@@ -73,6 +74,7 @@ func FlagError(c *cobra.Command, err error) error {
 		return UsageError(invalidValueError(invalid))
 	}
 
+	// Suggestions are only made for unknown long flags.
 	var unknown *pflag.NotExistError
 	if !errors.As(err, &unknown) || unknown.GetSpecifiedShortnames() != "" {
 		return UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))

@@ -33,6 +33,7 @@ func verifyCommand(o *Options) *cobra.Command {
 				return UsageError(errors.New("--load-balancer-class needs load balancers; remove --load-balancers=no"))
 			}
 
+			// With only --name or --state-dir, check that instance instead of kubectl's current cluster.
 			instanceGiven := o.NameGiven() || o.StateDir != ""
 			if instanceGiven && target.Kubeconfig == "" && target.Context == "" {
 				i, err := o.Instance()
@@ -57,6 +58,7 @@ func verifyCommand(o *Options) *cobra.Command {
 				err = writeVerifyReport(c.OutOrStdout(), report, output, showAll)
 			}
 
+			// Delete the temporary pods, even after an error.
 			err = errors.Join(err, session.Close(c.Context()))
 			if err == nil && !report.OK() {
 				return &ExitError{Code: ExitFailed}

@@ -32,6 +32,7 @@ func Main(args []string) int {
 	logs.GlogSetter(cmd.GetLogVerbosity(os.Args)) //nolint:errcheck // as upstream's main does
 	exitCode := 0
 	if err := cli.RunNoErrOutput(newRootCommand(args)); err != nil {
+		// CheckErr formats the error as kubectl does, and would then exit. Make it record the exit code instead.
 		util.BehaviorOnFatal(func(msg string, c int) {
 			if msg != "" {
 				fmt.Fprintln(os.Stderr, strings.TrimSuffix(msg, "\n"))
