@@ -56,7 +56,7 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 	for _, p := range []struct {
 		name         string
 		register     func(*admission.Plugins)
-		configuredBy string // resource of admissionregistration.k8s.io
+		configuredBy string // if set, the plugin is built only once an object of this resource exists
 	}{
 		{lifecycle.PluginName, lifecycle.Register, ""},
 		{limitranger.PluginName, limitranger.Register, ""},
@@ -122,6 +122,7 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 		return nil, fmt.Errorf("make the client for parameters of policies: %w", err)
 	}
 
+	// The mapper caches discovery, so reset it regularly to learn about new kinds.
 	mapper := restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(s.client.Discovery()))
 	s.running.Go(func() {
 		wait.UntilWithContext(ctx, func(context.Context) { mapper.Reset() }, discoveryPeriod)

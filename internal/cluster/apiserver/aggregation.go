@@ -61,6 +61,8 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 		return nil, fmt.Errorf("make the client for APIServices: %w", err)
 	}
 
+	// autoRegister keeps an APIService for each built-in group version. crdRegistration adds those of custom resources,
+	// and localAvailability marks them all as available.
 	factory := externalversions.NewSharedInformerFactory(client, resyncPeriod)
 	services := factory.Apiregistration().V1().APIServices()
 	autoRegister := autoregister.NewAutoRegisterController(services, client.ApiregistrationV1())
@@ -85,7 +87,7 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 	return func() {
 		factory.Start(ctx.Done())
 		crdsSynced := make(chan struct{})
-		go func() { // it leaks if the server stops first
+		go func() { // WaitForInitialSync cannot be canceled, so this goroutine leaks if the server stops first.
 			crdRegistration.WaitForInitialSync()
 			close(crdsSynced)
 		}()
@@ -95,7 +97,7 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 		running.Go(func() { localAvailability.Run(1, ctx.Done()) })
 		running.Go(func() { trust.Run(ctx, 1) })
 		select {
-		case <-crdsSynced: // any earlier, register would delete the APIServices of custom resources
+		case <-crdsSynced: // if started earlier, autoRegister would delete the APIServices of custom resources
 			autoRegister.Run(1, ctx.Done())
 		case <-ctx.Done():
 		}
@@ -131,8 +133,8 @@ func (a *aggregation) startAggregatorOnDemand(ctx context.Context, services cach
 }
 
 // newAuthTrustController returns the controller that publishes the ConfigMap
-// kube-system/extension-apiserver-authentication. A certificate for proxyUser can claim to be any user there. So these
-// certificates have their own CA, which signs no certificate requests.
+// kube-system/extension-apiserver-authentication. An aggregated API server lets the holder of a proxyUser certificate
+// act as any user. So these certificates have their own CA, which signs no certificate requests.
 func (a *aggregation) newAuthTrustController() (*clusterauthenticationtrust.Controller, error) {
 	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CACertPEM())
 	if err != nil {
@@ -163,6 +165,7 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 		return err
 	}
 
+	// Copy the main server's configuration without its hooks, which the main server runs itself.
 	generic := a.config
 	generic.PostStartHooks = map[string]genericapiserver.PostStartHookConfigEntry{}
 	config := apiserver.Config{
@@ -184,7 +187,8 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 	}
 
 	aggregator.GenericAPIServer.RunPostStartHooks(ctx)
-	// Before it has read all APIServices, the aggregator would hide the groups of this API.
+	// Route requests to the aggregator only once it has read all APIServices. Before that, it would hide the groups of
+	// this API.
 	for _, complete := range aggregator.GenericAPIServer.MuxAndDiscoveryCompleteSignals() {
 		select {
 		case <-complete:
@@ -199,8 +203,8 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 // localAPIServices returns the APIServices of the group versions that this process serves, except those of custom
 // resources.
 //
-// The label makes upstream's controller delete those that a later release no longer serves. Otherwise, discovery would
-// list them forever.
+// Their label makes upstream's controller delete an APIService once a later release no longer serves it. Otherwise,
+// discovery would list that group version forever.
 func localAPIServices() (services []*apiregistrationv1.APIService) {
 	for gv := range servedResources().GroupVersionConfigs {
 		if gv.Group != apiregistrationv1.GroupName {
@@ -214,9 +218,9 @@ func localAPIServices() (services []*apiregistrationv1.APIService) {
 	return services
 }
 
-// metricsAPIService returns the APIService of metrics.k8s.io. Unlike the others, a real metrics-server can replace it
-// permanently. If a user deletes it, it stays deleted until the next start, because Helm refuses to install a
-// metrics-server while it exists.
+// metricsAPIService returns the APIService of metrics.k8s.io. Unlike the other built-in APIServices, it can be replaced
+// permanently by a real metrics-server. Helm refuses to install one while this APIService exists, so after a user
+// deletes it, it stays deleted until the next start.
 func metricsAPIService() *apiregistrationv1.APIService {
 	return newAPIService(metricsv1beta1.SchemeGroupVersion, 100, 100)
 }

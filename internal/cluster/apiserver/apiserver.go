@@ -35,8 +35,8 @@ import (
 type Config struct {
 	// Dir is the state directory of the instance. It contains the directories etcd and pki.
 	Dir string
-	// Listeners are all served with TLS. The first one must be reachable from this process, because the components in
-	// it use that one. The Server closes the listeners, even if Start fails.
+	// Listeners are all served with TLS. The components of this process connect to the first one, so it must be reachable
+	// locally. The Server closes the listeners, even if Start fails.
 	Listeners []net.Listener
 	// AdvertiseAddr is the endpoint of the Service default/kubernetes, at which pods and nodes reach the API.
 	AdvertiseAddr netip.AddrPort
@@ -103,8 +103,8 @@ type Server struct {
 }
 
 // Start opens the store, fills it at the first start, and serves the API. It returns as soon as the API accepts
-// requests; Ready waits until everything is ready. When ctx ends or Stop is called, the API stops first and then the
-// store. A second instance with the same Dir gets store.ErrLocked. A process can run only one API, because upstream
+// requests; WaitReady waits until everything is ready. When ctx ends or Stop is called, the API stops first and then
+// the store. A second instance with the same Dir gets store.ErrLocked. A process can run only one API, because upstream
 // keeps settings in global variables.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if len(cfg.Listeners) == 0 {
@@ -171,7 +171,7 @@ func (s *Server) start(ctx context.Context) error {
 	return nil
 }
 
-// run starts the goroutines of the server. The last one to end closes the store.
+// run starts the goroutines of the server. The store is closed after all of them have ended.
 func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	s.repairClusterIPs(ctx)
 	s.repairNodePorts(ctx)
@@ -190,13 +190,14 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	s.running.Go(s.runAggregation)
 	s.running.Go(func() { s.runCertRenewal(ctx) })
 	s.running.Go(func() { s.systemServices.run(ctx, s.informers.Core().V1().Services().Informer()) })
+	// Shut down when the store fails or ctx ends. s.err is safe to change only after the other goroutines have ended.
 	go func() {
 		select {
 		case <-s.store.Stopped():
 			s.cancel(nil)
 			s.running.Wait()
 			if err := s.store.Err(); err != nil {
-				s.err = err // the cause of the API's own error
+				s.err = err // the store's failure caused any error of the API, so it replaces that
 			} else {
 				s.err = errors.Join(s.err, errors.New("the store stopped by itself"))
 			}
@@ -220,8 +221,8 @@ func (s *Server) closeStore() {
 	s.store.Stop()
 }
 
-// Informers returns the shared informers of this process, which use Privileged. Components add their own informers and
-// call Start again. The informers stop with the server.
+// Informers returns the shared informers of this process, which have all permissions. Components add their own
+// informers and call Start again. The informers stop with the server.
 func (s *Server) Informers() informers.SharedInformerFactory { return s.informers }
 
 // CRDInformer returns the informer of CustomResourceDefinitions. It has synced once the API is ready.

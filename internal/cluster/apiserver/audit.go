@@ -18,12 +18,12 @@ const violationsAnnotation = podsecurity.AuditAnnotationPrefix + podsecurity.Aud
 // decisionAnnotation has the answer of the authorizer.
 const decisionAnnotation = "authorization.k8s.io/decision"
 
-// auditLog writes violations of the label pod-security.kubernetes.io/audit, and the requests for
-// services/connect, to the log. There is no other audit log.
+// auditLog logs two things: objects that violate the level in their namespace's pod-security.kubernetes.io/audit label,
+// and requests for services/connect. There is no other audit log.
 type auditLog struct{ log *slog.Logger }
 
-// EvaluatePolicyRule restricts auditing to requests that Pod Security checks, to save time. They include
-// those for services/connect.
+// EvaluatePolicyRule restricts auditing to the writes that Pod Security may check, to save time. Requests for
+// services/connect are covered too, because they count as a create in the core group.
 func (auditLog) EvaluatePolicyRule(a authorizer.Attributes) audit.RequestAuditConfig {
 	isWrite := slices.Contains([]string{"create", "update", "patch"}, a.GetVerb())
 	mayHavePods := slices.Contains([]string{"", "apps", "batch"}, a.GetAPIGroup())
@@ -40,7 +40,8 @@ func (l auditLog) ProcessEvents(events ...*auditapi.Event) bool {
 				"namespace", e.ObjectRef.Namespace, "name", e.ObjectRef.Name, "violation", text)
 		}
 
-		// Denied requests are not logged, because anybody could fill the log with them.
+		// Log a services/connect request when its response starts. Denied requests are not logged, because anybody could fill
+		// the log with them.
 		if o := e.ObjectRef; e.Stage == auditapi.StageResponseStarted && isConnect(o.APIGroup, o.Resource, o.Subresource) &&
 			e.Annotations[decisionAnnotation] == "allow" {
 			l.log.Info("connection to a Service through the API", "user", e.User.Username,

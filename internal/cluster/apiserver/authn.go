@@ -64,6 +64,7 @@ func newAuthenticator(ca dynamiccertificates.CAContentProvider, t tokenConfig, c
 		return nil, err
 	}
 
+	// Accept current and legacy tokens, in the Authorization header or in a WebSocket subprotocol.
 	token := tokenunion.New(serviceaccount.JWTTokenAuthenticator([]string{t.issuer}, t.keys, t.audiences(),
 		serviceaccount.NewValidator(getter)), legacyTokens)
 	withCredentials := group.NewAuthenticatedGroupAdder(union.New(
@@ -71,5 +72,6 @@ func newAuthenticator(ca dynamiccertificates.CAContentProvider, t tokenConfig, c
 		bearertoken.New(token),
 		websocket.NewProtocolAuthenticator(token),
 	))
+	// FailOnError keeps invalid credentials from falling through to anonymous access.
 	return union.NewFailOnError(withCredentials, anonymous.NewAuthenticator(nil)), nil
 }

@@ -54,8 +54,8 @@ func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource
 	return bookmarkingStorage{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)}, cleanup, nil
 }
 
-// bookmarkingStorage sends the bookmarks that upstream leaves to a watch cache. Without them, the version of a quiet
-// watch expires, and its client has to list again every few minutes.
+// bookmarkingStorage sends watch bookmarks for a resource without a watch cache; upstream sends them only from the
+// cache. Without bookmarks, the version of a quiet watch expires, and its client has to list again every few minutes.
 type bookmarkingStorage struct{ storage.Interface }
 
 func (b bookmarkingStorage) Watch(ctx context.Context, key string, o storage.ListOptions) (watch.Interface, error) {
@@ -75,8 +75,9 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 		return nil, nil, err
 	}
 
+	// The cache calls its key function for every event, so use that to tell the history trimmer about changes.
 	changed := wake.New()
-	notifyingKeyFunc := func(o runtime.Object) (string, error) { // the cache calls it for every event
+	notifyingKeyFunc := func(o runtime.Object) (string, error) {
 		changed.Notify()
 		return key(o)
 	}
@@ -100,6 +101,7 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
 	}
 
+	// Trim the cache's history of events in the background. The cache also works without that.
 	trimming, stopTrimming := context.WithCancel(context.Background())
 	if history, err := watchhistory.New(c); err != nil {
 		klog.ErrorS(err, "a watch cache keeps its old events, and needs more memory", "resource", cfg.GroupResource)

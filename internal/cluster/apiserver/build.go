@@ -88,6 +88,7 @@ func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIS
 	cfg.AuditPolicyRuleEvaluator = auditLog{}
 	s.configureDiscoveryAndStorage(cfg)
 	checkEtcdFeatures(ctx, s.etcd)
+	// Write the initial objects into the store before any registry reads it.
 	seeder := seeder{etcd: s.etcd, options: cfg.RESTOptionsGetter, serviceCIDRs: s.cfg.ServiceCIDRs}
 	if s.policyOutdated, err = seeder.seed(ctx); err != nil {
 		return nil, err
@@ -119,7 +120,7 @@ func (s *Server) configureTLS(cfg *genericapiserver.Config) error {
 	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.serving, ClientCA: ca}
 	s.loopback = &rest.Config{
 		Host:            "https://" + s.cfg.Listeners[0].Addr().String(),
-		QPS:             -1,
+		QPS:             -1, // no client-side rate limit
 		UserAgent:       "minato",
 		BearerToken:     uuid.NewString(), // valid only in this process and until it ends
 		TLSClientConfig: rest.TLSClientConfig{CAData: s.pki.CertPEM(), ServerName: "localhost"},
@@ -141,7 +142,8 @@ func (s *Server) configureDiscoveryAndStorage(cfg *genericapiserver.Config) {
 	cfg.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, s.definitionNamer())
 	cfg.OpenAPIV3Config.Info.Title = "Kubernetes"
 
-	// Without this function, the first builder of documents would set one that refers to all definitions, forever.
+	// If this function were nil, the first document build would install a default that keeps all definitions in memory
+	// forever.
 	cfg.OpenAPIV3Config.GetOperationIDAndTagsFromRoute = func(r common.Route) (string, []string, error) {
 		return apiopenapi.GetOperationIDAndTags(r.(*restfuladapter.RouteAdapter).Route)
 	}
@@ -167,6 +169,7 @@ func (s *Server) definitionNamer() *apiopenapi.DefinitionNamer {
 		aggregatorscheme.Scheme, s.metricsScheme)
 }
 
+// assembleServer creates the main server in front of the CRD server, and installs the API groups and other paths.
 func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Config, tokens tokenConfig,
 	rules authorizer.RuleResolver) (*genericapiserver.GenericAPIServer, error) {
 	s.lazyCRDs = &lazyCRDs{etcd: s.etcd, stopping: ctx.Done(), activated: map[schema.GroupResource]chan struct{}{}}
@@ -182,6 +185,8 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 		config: *cfg,
 	}
 
+	// After upstream's filters, such as authentication, a request passes the aggregation, then lazyCRDs, and then reaches
+	// the main server. New calls this function below.
 	cfg.BuildHandlerChainFunc = func(h http.Handler, c *genericapiserver.Config) http.Handler {
 		aggregation.local = s.lazyCRDs.wrapHandler(h)
 		return genericapiserver.DefaultBuildHandlerChain(aggregation, c)
@@ -209,6 +214,7 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 		return nil, err
 	}
 
+	// Publish the OpenID discovery document and the public keys for ServiceAccount tokens.
 	keys, err := serviceaccount.NewOpenIDMetadataProvider(tokens.issuer, "", cfg.ExternalAddress, tokens.keys)
 	if err != nil {
 		return nil, fmt.Errorf("publish the keys of ServiceAccount tokens: %w", err)
@@ -224,6 +230,8 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 	return server, s.addHooks(server)
 }
 
+// installAPIGroups installs the core group and all other built-in groups. It also sets s.nodePorts and
+// s.systemServices, which need the core group's allocators.
 func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Config,
 	server *genericapiserver.GenericAPIServer,
 	tokens tokenConfig, rules authorizer.RuleResolver) error {

@@ -15,12 +15,12 @@ import (
 
 const (
 	minWarnedLifetime  = 90 * 24 * time.Hour // a user who asks for a shorter certificate expects it to expire
-	expiringClientTTL  = 24 * time.Hour      // since its last request, because minato cannot see that a copy was replaced
+	expiringClientTTL  = 24 * time.Hour      // how long a client is remembered after its last request
 	maxExpiringClients = 20
 )
 
 // expiringClients remembers the client certificates that are in use and expire soon. minato cannot renew a copy of a
-// kubeconfig, and learns of it only from its requests.
+// kubeconfig, and learns of it only from its requests. It cannot see that a copy was replaced, so entries expire.
 type expiringClients struct {
 	warnBefore time.Duration // how long before the expiry the warnings start
 
@@ -33,8 +33,8 @@ type expiringClient struct {
 	lastSeen time.Time
 }
 
-// wrapAuthenticator wraps the authenticator of client certificates. It adds a warning to the response, which kubectl
-// prints.
+// wrapAuthenticator wraps the authenticator of client certificates. If a certificate expires soon, the wrapper
+// remembers it, and adds a warning to the response, which kubectl prints.
 func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) authenticator.Request {
 	return authenticator.RequestFunc(func(r *http.Request) (*authenticator.Response, bool, error) {
 		response, ok, err := certificates.AuthenticateRequest(r)
@@ -42,6 +42,7 @@ func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) 
 			return response, ok, err
 		}
 
+		// Warn only about long-lived certificates, and at the earliest in the last quarter of their lifetime.
 		cert := r.TLS.PeerCertificates[0]
 		lifetime := cert.NotAfter.Sub(cert.NotBefore)
 		if lifetime >= minWarnedLifetime && time.Until(cert.NotAfter) < min(e.warnBefore, lifetime/4) {

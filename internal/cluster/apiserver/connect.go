@@ -20,7 +20,8 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// connectREST is the subresource services/connect. As a rest.Connecter, it passes admission like pods/exec.
+// connectREST is the subresource services/connect. It is a rest.Connecter, so its requests go through admission like
+// those for pods/exec.
 type connectREST struct {
 	running context.Context // ends with the API, which does not track upgraded connections
 	server  *tunnel.Server
@@ -33,8 +34,9 @@ func (connectREST) NewConnectOptions() (runtime.Object, bool, string) { return n
 // ConnectMethods omits GET, so that permission to read everything does not allow connections.
 func (connectREST) ConnectMethods() []string { return []string{http.MethodPost} }
 
-func (c connectREST) Connect(ctx context.Context, name string, _ runtime.Object, responder rest.Responder) (http.Handler,
-	error) {
+func (c connectREST) Connect(
+	ctx context.Context, name string, _ runtime.Object, responder rest.Responder,
+) (http.Handler, error) {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		err := c.server.Serve(c.running, w, r, request.NamespaceValue(ctx), name)
 		status := metav1.Status{Status: metav1.StatusFailure, Code: http.StatusServiceUnavailable}

@@ -59,6 +59,7 @@ type coreGroupBuilder struct {
 	nodePorts  *nodePortRegistry
 }
 
+// build returns the storage of every core resource, by path. It also sets c.clusterIPs and c.nodePorts.
 func (c *coreGroupBuilder) build(ctx context.Context) (map[string]rest.Storage, error) {
 	c.resources = map[string]rest.Storage{}
 	node, err := nodestore.NewStorage(c.options, c.kubelet, c.transport)
@@ -70,6 +71,7 @@ func (c *coreGroupBuilder) build(ctx context.Context) (map[string]rest.Storage, 
 	c.resources["nodes/status"] = node.Status
 	c.resources["nodes/proxy"] = node.Proxy
 
+	// Keep upstream's lookup of kubelet addresses, but connect through transports that survive a certificate renewal.
 	c.kubelets.ConnectionInfoGetter = node.KubeletConnectionInfo
 	node.Proxy.Connection = c.kubelets
 	pod, err := podstore.NewStorage(c.options, c.kubelets, c.transport, c.client.PolicyV1(), c.authz)
@@ -106,6 +108,7 @@ func (c *coreGroupBuilder) addPods(pod podstore.PodStorage) {
 	}
 }
 
+// addServices adds Services and Endpoints, and creates the allocators for ClusterIPs and NodePorts.
 func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStorage) error {
 	endpoints, err := endpointsstore.NewREST(c.options)
 	if err != nil {
@@ -179,8 +182,8 @@ func reservePorts(ctx context.Context, svc *servicestore.REST, ports portallocat
 		}
 
 		for _, port := range nodePorts {
-			// A port may be allocated twice, for TCP and UDP. A port outside the range stays valid, because the range
-			// may have been changed.
+			// Three errors are harmless. Port 0 means that there is no NodePort. A port outside the range stays valid, because
+			// the range may have changed. A port may appear twice, for TCP and UDP.
 			err := ports.Allocate(int(port))
 			_, outOfRange := errors.AsType[*portallocator.ErrNotInRange](err)
 			if port == 0 || outOfRange || errors.Is(err, portallocator.ErrAllocated) {
@@ -200,11 +203,15 @@ func (c *coreGroupBuilder) addServiceAccounts(node *nodestore.NodeStorage, pod p
 		return err
 	}
 
-	const extend = serviceaccount.ExpirationExtensionSeconds * time.Second
+	const (
+		noMaxExpiration       = 0
+		extendExpiration      = true
+		maxExtendedExpiration = serviceaccount.ExpirationExtensionSeconds * time.Second
+	)
 	webhooks := c.client.AdmissionregistrationV1()
-	accounts, err := serviceaccountstore.NewREST(c.options, c.tokens.generator, c.tokens.audiences(), c.authz, 0,
-		pod.Pod.Store, secrets.Store, node.Node.Store, webhooks.ValidatingWebhookConfigurations(),
-		webhooks.MutatingWebhookConfigurations(), true, extend)
+	accounts, err := serviceaccountstore.NewREST(c.options, c.tokens.generator, c.tokens.audiences(), c.authz,
+		noMaxExpiration, pod.Pod.Store, secrets.Store, node.Node.Store, webhooks.ValidatingWebhookConfigurations(),
+		webhooks.MutatingWebhookConfigurations(), extendExpiration, maxExtendedExpiration)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 // buildCRDServer builds the server of custom resource definitions and custom resources. It gets the requests that the
 // main server does not know.
 func (s *Server) buildCRDServer(main *genericapiserver.Config) (*apiextensions.CustomResourceDefinitions, error) {
+	// Copy the main server's configuration, without its hooks and with the resources and storage of CRDs.
 	cfg := *main
 	cfg.PostStartHooks = map[string]genericapiserver.PostStartHookConfigEntry{}
 	cfg.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()

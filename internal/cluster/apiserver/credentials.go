@@ -54,6 +54,7 @@ func openCredentials(cfg Config) (*Credentials, error) {
 			cfg.Notify(text)
 		}
 	}
+	// A new authority for an existing store means that the old one was lost.
 	if _, err := os.Stat(filepath.Join(cfg.Dir, "etcd")); err == nil && authority.Created {
 		notice("created a new certificate authority, because " + dir + " had none; all objects stay, but copies of the " +
 			"kubeconfig stop working, and running pods that use the API may need a restart")
@@ -62,6 +63,7 @@ func openCredentials(cfg Config) (*Credentials, error) {
 		notice("the certificate authority was not yet valid, so it was signed again with an earlier start; its key stays")
 	}
 
+	// Requests that are forwarded to aggregated APIs use a separate authority.
 	proxies, err := pki.Open(filepath.Join(dir, "front-proxy"))
 	if err != nil {
 		return nil, err
@@ -78,8 +80,8 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	}, nil
 }
 
-// PrivilegedConfig returns a client configuration with all permissions, for the components of this process that need
-// them as they do upstream.
+// PrivilegedConfig returns a client configuration with all permissions. It is for the components of this process that
+// have all permissions in upstream Kubernetes too.
 func (c *Credentials) PrivilegedConfig() *rest.Config { return rest.CopyConfig(c.loopback) }
 
 // SchedulerConfig returns a client configuration for system:kube-scheduler.
@@ -95,13 +97,15 @@ func (c *Credentials) NodeConfig(node string) (*rest.Config, error) {
 	return c.clientConfig("node-"+node, "system:node:"+node, user.NodesGroup)
 }
 
+// clientConfig returns a client configuration that authenticates as user with a certificate, stored under name.
 func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.Config, error) {
+	// Issue the certificate now. The transport below looks up its newest version by name.
 	if _, err := c.pki.ClientCert("client-"+name, user, groups...); err != nil {
 		return nil, err
 	}
 
 	cfg := rest.CopyConfig(c.loopback)
-	cfg.BearerToken = ""
+	cfg.BearerToken = "" // the loopback token would grant all permissions
 	cfg.UserAgent = user
 	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
 		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set

@@ -17,16 +17,17 @@ import (
 // saveTimeout limits how long a stopping API waits to save the last heartbeats.
 const saveTimeout = 2 * time.Second
 
-// newClient returns the client of the store for one resource. Leases are served from a mirror in memory, because the
-// heartbeats of nodes would wear out a memory card.
+// newClient returns the store client for one resource, its compactor, and a function that closes the client. Leases are
+// served from a mirror in memory, because writing every node heartbeat would wear out an SD card.
 func (b storageBackend) newClient(cfg *storagebackend.ConfigForResource, prefix string) (_ *etcdkubernetes.Client,
 	_ etcd3.Compactor, disconnect func(), _ error) {
 	if cfg.GroupResource != coordinationv1.Resource("leases") {
 		kube := &etcdkubernetes.Client{Client: b.store.NewClient()}
-		kube.Kubernetes = kube
+		kube.Kubernetes = kube // the client implements this interface itself
 		return kube, b.store, func() { kube.Close() }, nil
 	}
 
+	// A heartbeat is a kubelet's update of its own Lease in kube-node-lease.
 	leases := path.Join(cfg.Prefix, prefix)
 	isHeartbeat := func(ctx context.Context, key string) bool {
 		folder, node := path.Split(key)

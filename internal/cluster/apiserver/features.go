@@ -22,7 +22,7 @@ func setFeatures() error {
 		string(features.StrictIPCIDRValidation): false,
 		// etcd's adapter for clients in its own process cannot stream a list.
 		string(genericfeatures.EtcdRangeStream): false,
-		// It costs goroutines for each watch and each event, and pays only with slow conversion webhooks.
+		// Concurrent decoding costs goroutines for each watch and each event, and helps only with slow conversion webhooks.
 		string(genericfeatures.ConcurrentWatchObjectDecode): false,
 	})
 	if err != nil {

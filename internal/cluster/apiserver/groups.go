@@ -93,8 +93,8 @@ func servedResources() *serverstorage.ResourceConfig {
 	return c
 }
 
-// buildAPIGroups builds all API groups except the core group and the one of custom resource definitions. kubectl
-// prefers the first version of a group in discovery.
+// buildAPIGroups builds all API groups except the core group and apiextensions.k8s.io. kubectl prefers the first
+// version of a group in discovery.
 func buildAPIGroups(cfg *genericapiserver.Config, client kubernetes.Interface,
 	rules authorizer.RuleResolver, eventTTL time.Duration) ([]*genericapiserver.APIGroupInfo, error) {
 	authz, resources := cfg.Authorization.Authorizer, servedResources()
@@ -136,6 +136,7 @@ func buildAPIGroups(cfg *genericapiserver.Config, client kubernetes.Interface,
 		infos = append(infos, &info)
 	}
 
-	apiServices := apiservicerest.NewRESTStorage(resources, cfg.RESTOptionsGetter, false)
+	const serveBeta = false
+	apiServices := apiservicerest.NewRESTStorage(resources, cfg.RESTOptionsGetter, serveBeta)
 	return append(infos, &apiServices), nil
 }

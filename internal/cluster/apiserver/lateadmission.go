@@ -20,7 +20,8 @@ type lazyAdmission struct {
 	init   admission.PluginInitializer
 }
 
-// register adds one of upstream's plugins, which does nothing before the API has an object of the given resource.
+// register adds a placeholder for one of upstream's plugins. The real plugin is built only once the API has an object
+// of the resource configuredBy.
 func (l lazyAdmission) register(plugins *admission.Plugins, name string, register func(*admission.Plugins),
 	configuredBy schema.GroupResource) error {
 	found, err := l.server.etcd.Get(l.ctx, path.Join(keyPrefix, resourcePrefix(configuredBy))+"/",
@@ -35,18 +36,19 @@ func (l lazyAdmission) register(plugins *admission.Plugins, name string, registe
 			upstream := admission.NewPlugins()
 			register(upstream)
 			plugin, err := upstream.InitPlugin(name, nil, l.init)
-			l.server.informers.Start(l.ctx.Done())
+			l.server.informers.Start(l.ctx.Done()) // start the informers that the plugin has just registered
 			return plugin, err
 		}),
 	}
 
+	// If such objects are stored from an earlier run, the plugin is needed from the first request on.
 	p.needed.Store(found.Count > 0)
 	plugins.Register(name, func(io.Reader) (admission.Interface, error) { return p, nil })
 	return nil
 }
 
-// lazyPlugin is an admission plugin that is built by the request that creates the first object of its configuration.
-// Most clusters have no such object, and then its informers and its expression compiler cost nothing.
+// lazyPlugin stands in for an admission plugin until the first object that configures the plugin is created. Most
+// clusters have no such object, and so never pay for the plugin's informers and expression compiler.
 type lazyPlugin struct {
 	configuredBy schema.GroupResource
 	needed       atomic.Bool

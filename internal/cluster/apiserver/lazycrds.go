@@ -23,13 +23,13 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 )
 
-// anyVersion is the resource version reported for an unused kind. A watch from this version starts with all objects, so
-// a client that knows none misses nothing.
+// anyVersion is the resource version reported for an unused kind. A watch from this version first sends all existing
+// objects, so a client that got an empty list misses nothing.
 const anyVersion = "0"
 
-// lazyCRDs answers this process's own lists and watches of custom resources that nobody has used yet. At the first
-// request for a kind, upstream compiles all its schemas and CEL rules, and keeps them. The garbage collector watches
-// every kind, so each CRD would cost up to megabytes from the start.
+// lazyCRDs answers this process's own lists and watches of custom resources that nobody has used yet. This saves
+// memory: at the first request for a kind, upstream compiles all its schemas and CEL rules, and keeps them. The garbage
+// collector watches every kind, so each CRD would otherwise cost up to megabytes from the start.
 type lazyCRDs struct {
 	etcd     clientv3.KV
 	crds     crdlisters.CustomResourceDefinitionLister
@@ -83,6 +83,7 @@ func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 			return
 		}
 
+		// Choose the type of the empty response. Metadata-only clients, such as the garbage collector, expect another type.
 		object := metav1.TypeMeta{APIVersion: info.APIGroup + "/" + info.APIVersion, Kind: crd.Spec.Names.Kind}
 		list := metav1.TypeMeta{APIVersion: object.APIVersion, Kind: crd.Spec.Names.ListKind}
 		if strings.Contains(r.Header.Get("Accept"), "as=PartialObjectMetadata") {
@@ -104,14 +105,14 @@ func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 	})
 }
 
-// unusedCRD returns the CRD of a request that can be answered without upstream, or nil. A client with a resource
-// version may know objects, so it must ask upstream. deletecollection counts because the namespace controller sends it
-// for every kind.
+// unusedCRD returns the CRD of a request that can be answered with an empty result. It returns nil if upstream must
+// handle the request. deletecollection is included because the namespace controller sends it for every kind.
 func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiextensionsv1.CustomResourceDefinition {
 	if info == nil || (info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection") {
 		return nil
 	}
 
+	// Leave unknown kinds, kinds that are already active, and a wrong scope to upstream.
 	kind := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	crd, err := d.crds.Get(kind.String())
 	if err != nil || !acceptsRequests(crd, info.APIVersion) || isClosed(d.activatedChan(kind)) {
@@ -121,6 +122,8 @@ func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiext
 		return nil
 	}
 
+	// Answer only this process's own clients. A client that gives a resource version may know objects, so it must ask
+	// upstream.
 	client, ok := request.UserFrom(r.Context())
 	if !ok || (client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
 		return nil
@@ -129,6 +132,7 @@ func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiext
 		return nil
 	}
 
+	// The kind is unused only if the store has no object of it.
 	stored, err := d.etcd.Get(r.Context(), path.Join(keyPrefix, resourcePrefix(kind))+"/", clientv3.WithPrefix(),
 		clientv3.WithCountOnly())
 	if err != nil || stored.Count > 0 {
@@ -137,7 +141,8 @@ func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiext
 	return crd
 }
 
-// acceptsRequests reports whether upstream would answer, which it does a moment before the CRD is established.
+// acceptsRequests reports whether upstream serves this version of the CRD. Upstream starts to do so once the names are
+// accepted, a moment before the CRD is established.
 func acceptsRequests(crd *apiextensionsv1.CustomResourceDefinition, version string) bool {
 	return isEstablishedVersion(crd, version) ||
 		(apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.NamesAccepted) && apihelpers.HasServedCRDVersion(crd, version))
@@ -163,6 +168,7 @@ func (d *lazyCRDs) serveEmptyWatch(
 		}
 		http.NewResponseController(w).Flush()
 	}
+	// A streaming list waits for the bookmark that marks the end of the initial objects.
 	if r.URL.Query().Get("sendInitialEvents") == "true" {
 		bookmark.Annotations = map[string]string{metav1.InitialEventsAnnotationKey: "true"}
 	}

@@ -9,9 +9,9 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// bridgeLogs sends the log of upstream's code to log, at level debug: its "info" reports every start and stop of a
-// loop, and its "error" is mostly about operations that succeed when they are retried at once. Users find everything
-// that they need to know in the API. The setting applies to the whole process.
+// bridgeLogs sends upstream's klog output to log, all at debug level. Upstream's "info" reports every start and stop of
+// a loop, and its "error" is mostly about operations that succeed on the next try. Users find everything that they need
+// to know in the API. The setting applies to the whole process.
 func bridgeLogs(log *slog.Logger) {
 	klog.SetSlogLogger(slog.New(debugLevelHandler{log.Handler()}))
 }

@@ -9,9 +9,9 @@ import (
 // errAPIStopped is returned to components of this process that call its API after the API has ended.
 var errAPIStopped = errors.New("the API of this process has ended")
 
-// loopbackDialer connects the components of this process to its API. Once the API has stopped, it fails at once. A
-// process that takes over listens on the same ports, so a component would wait for the new process, while the new
-// process waits for this one to exit.
+// loopbackDialer connects the components of this process to its API. Once the API has stopped, dialing fails at once.
+// Otherwise a component would reach the successor process, which listens on the same ports. That would deadlock,
+// because the successor waits for this process to exit.
 type loopbackDialer struct {
 	ctx    context.Context // ends with the API
 	cancel context.CancelFunc
@@ -26,9 +26,11 @@ func newLoopbackDialer() *loopbackDialer {
 func (d *loopbackDialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// Abort the dial when the API stops.
 	defer context.AfterFunc(d.ctx, cancel)()
 
 	c, err := new(net.Dialer).DialContext(ctx, network, addr)
+	// If the API has stopped meanwhile, the connection may lead to a successor process.
 	if d.ctx.Err() != nil {
 		if err == nil {
 			c.Close()

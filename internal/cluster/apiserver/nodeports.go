@@ -21,8 +21,8 @@ func (r PortRange) toUtilPortRange() utilnet.PortRange {
 	return utilnet.PortRange{Base: int(r.First), Size: int(r.Last) - int(r.First) + 1}
 }
 
-// repairNodePorts runs upstream's repair loop until ctx ends. When two updates of a Service race, the one that is
-// repeated can leak a port, or release a port that is still in use.
+// repairNodePorts starts upstream's NodePort repair loop, which runs until ctx ends. The loop is needed because when
+// two updates of a Service race, the retried one can leak a port, or release a port that is still in use.
 func (s *Server) repairNodePorts(ctx context.Context) {
 	interval := portRepairInterval
 	repair := portcontroller.NewRepair(interval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
@@ -50,7 +50,8 @@ func (p *nodePortRegistry) Get() (*api.RangeAllocation, error) {
 	return p.lastSnapshot.DeepCopy(), err
 }
 
-// CreateOrUpdate applies only the differences from the last Get, and so keeps what requests have changed since.
+// CreateOrUpdate applies the repair loop's changes to the allocator. It applies only the differences from the last Get,
+// so that ports that API requests have allocated or released since then are left alone.
 func (p *nodePortRegistry) CreateOrUpdate(repaired *api.RangeAllocation) error {
 	before, err := portallocator.NewFromSnapshot(&p.lastSnapshot)
 	if err != nil {

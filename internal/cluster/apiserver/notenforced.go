@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	noCSIWarning         = "minato has no CSI drivers: this object is stored, but pods cannot use the volumes of such a driver"
+	noCSIWarning = "minato has no CSI drivers: this object is stored, but pods cannot use the volumes of such a driver"
+
 	noFlowControlWarning = "minato treats all requests to the API alike: this object is stored, but has no effect"
-	noDevicesWarning     = "minato has no devices for pods: this object is stored, but pods with resourceClaims do not start"
+
+	noDevicesWarning = "minato has no devices for pods: this object is stored, but pods with resourceClaims do not start"
 )
 
 // notEnforcedWarnings has a warning for each resource that the API stores although nothing in minato acts on it.

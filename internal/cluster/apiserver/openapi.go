@@ -24,9 +24,9 @@ import (
 
 const openAPIPath = "/openapi/v3"
 
-// openAPIServer serves OpenAPI v3. Upstream builds the documents of all groups at the start and keeps them, about 25
-// MB, because the index contains their hashes. Here the hash covers a document's input instead, so it is built only on
-// request. Clients cache documents by their hash.
+// openAPIServer serves OpenAPI v3. Its index lists a hash for each document, by which clients cache it. To get these
+// hashes, upstream builds all documents at the start and keeps them (about 25 MB). This server hashes the inputs of a
+// document instead, and builds the document only on request.
 type openAPIServer struct {
 	groups map[string]openAPIDocument // documents of built-in groups, by path, such as apis/apps/v1
 	crds   crdlisters.CustomResourceDefinitionLister
@@ -41,9 +41,10 @@ type openAPIDocument struct {
 
 // installOpenAPI serves the OpenAPI documents of the main server and of the CRD server.
 func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *common.OpenAPIV3Config) {
-	cfg.Definitions = nil // 5 MB; each builder of a document makes its own
+	cfg.Definitions = nil // frees 5 MB; each build of a document creates its own definitions
 	d := &openAPIServer{groups: map[string]openAPIDocument{}, crds: s.lazyCRDs.crds}
 
+	// Register one lazily built document for each API path of the two servers.
 	var services []*restful.WebService
 	for _, service := range append(server.Handler.GoRestfulContainer.RegisteredWebServices(),
 		s.crds.GenericAPIServer.Handler.GoRestfulContainer.RegisteredWebServices()...) {
@@ -103,6 +104,7 @@ func (d *openAPIServer) serveDocument(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
+	// A URL with the current hash can be cached forever. An outdated hash is redirected to the current one.
 	switch asked := r.URL.Query().Get("hash"); asked {
 	case doc.hash:
 		w.Header().Set("Cache-Control", "public, immutable")

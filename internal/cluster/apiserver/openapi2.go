@@ -81,6 +81,7 @@ func openAPIV2ETag(crds []*apiextensionsv1.CustomResourceDefinition) string {
 	return fmt.Sprintf(`"%x"`, sha256.Sum256([]byte(strings.Join(versions, " "))))
 }
 
+// build merges the document of the built-in resources with one for each served version of an established CRD.
 func (v *openAPIV2Handler) build(crds []*apiextensionsv1.CustomResourceDefinition) (*spec.Swagger, error) {
 	config := genericapiserver.DefaultOpenAPIConfig(openapi.GetOpenAPIDefinitions, v.namer)
 	config.Info.Title = "Kubernetes"

@@ -32,6 +32,7 @@ func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[strin
 		}
 	}
 
+	// Sort the CRDs of each group version by name, so that the document's hash is stable.
 	all := map[string]openAPIDocument{}
 	for gv, crdsByName := range crdsByVersion {
 		var sorted []*apiextensionsv1.CustomResourceDefinition

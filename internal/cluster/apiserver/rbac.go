@@ -159,20 +159,21 @@ func agentRole() rbacv1.ClusterRole {
 				"communities"),
 			rule("metallb.io", []string{"patch"}, "ipaddresspools/status"),
 			rule("apiextensions.k8s.io", []string{"watch"}, "customresourcedefinitions"),
-			// explain finds the NetworkPolicies that keep the API from a webhook.
+			// `minato explain` finds the NetworkPolicies that block the API server's calls to a webhook.
 			rule("admissionregistration.k8s.io", []string{"list"}, "validatingwebhookconfigurations",
 				"mutatingwebhookconfigurations"),
-			// explain reports that these have no effect.
+			// `minato explain` reports that these objects have no effect.
 			rule("cilium.io", []string{"list"}, "ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"),
 			rule("traefik.io", []string{"list"}, traefik...),
 			rule("traefik.containo.us", []string{"list"}, traefik...),
-			// explain reads minato.io/ignore of workloads.
+			// `minato explain` reads the minato.io/ignore annotation of workloads.
 			rule("apps", []string{"list"}, "daemonsets"),
 			rule("batch", []string{"list"}, "jobs", "cronjobs"),
-			// explain says why a pod is missing or not ready.
+			// `minato explain` says why a pod is missing or not ready.
 			rule("apps", []string{"list"}, "deployments", "statefulsets"),
 			rule("", []string{"list"}, "events"),
 			rule("", []string{"get"}, "pods/log"),
+			// The agent writes load balancer addresses and Events.
 			rule("", []string{"patch"}, "services/status"),
 			rule("", []string{"create", "patch"}, "events"),
 		},

@@ -16,7 +16,8 @@ func (s *Server) WaitReady(ctx context.Context) error {
 		if len(pending) == 0 {
 			return nil
 		}
-		if ctx.Err() == nil || lastPending == nil { // the end of ctx would hide the last cause
+		// Once ctx has ended, the check itself fails. Keep the previous result then, which names the real cause.
+		if ctx.Err() == nil || lastPending == nil {
 			lastPending = pending
 		}
 

@@ -34,8 +34,10 @@ func (s *Server) runCertRenewal(ctx context.Context) {
 			s.cfg.Log.Info("renewed certificates")
 		}
 
-		_, proxyErr := s.proxyPKI.Renew() // the aggregator watches its file
+		// The proxy certificate needs no notification, because the aggregator watches its file.
+		_, proxyErr := s.proxyPKI.Renew()
 		err = errors.Join(err, proxyErr)
+		// Log only the first of a series of failures.
 		if err != nil && !failing {
 			s.cfg.Log.Error("cannot renew certificates", "error", err)
 		}
@@ -97,7 +99,8 @@ func (t *renewingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.WrappedRoundTripper().RoundTrip(r)
 }
 
-// WrappedRoundTripper also gives upstream's proxies the dialer and the TLS settings for exec and port-forward.
+// WrappedRoundTripper returns the transport for the newest certificate, and replaces it after a renewal. Upstream's
+// proxies also call it, to get the dialer and the TLS settings for exec and port-forward.
 func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 	t.mu.Lock()
 	defer t.mu.Unlock()

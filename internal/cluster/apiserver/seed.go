@@ -52,8 +52,8 @@ type seedObject struct {
 // policyKey is the etcd key that holds the fingerprint of the stored RBAC policy.
 const policyKey = "/minato/policy"
 
-// storageClassKey exists if the default StorageClass was created once. If the user deletes the class, it must not come
-// back: it would be preferred to the user's own default class, because it would be newer.
+// storageClassKey exists if the default StorageClass was created once. If the user deletes that class, it must not be
+// created again: Kubernetes prefers the newest default class, so it would override the user's own.
 const storageClassKey = "/minato/storage-class"
 
 // seeder writes the objects that a cluster starts with into the store.
@@ -64,10 +64,13 @@ type seeder struct {
 }
 
 // seed writes the objects that do not exist yet. It writes them in one transaction, because creating some 190 objects
-// through the API would take most of a second. newPolicy reports whether the stored policy is that of another release.
+// through the API would take most of a second. policyOutdated reports whether the stored RBAC policy is that of another
+// release.
 func (s seeder) seed(ctx context.Context) (policyOutdated bool, err error) {
 	policy := bootstrapPolicy()
 	objects := append(s.initialObjects(), policy.seedObjects()...)
+	// Look everything up at once. Response 0 is the policy's fingerprint, 1 is the StorageClass marker, and the objects
+	// follow from index 2.
 	lookups := []clientv3.Op{clientv3.OpGet(policyKey), clientv3.OpGet(storageClassKey, clientv3.WithCountOnly())}
 	for _, o := range objects {
 		lookups = append(lookups, clientv3.OpGet(o.key(), clientv3.WithCountOnly()))
@@ -90,6 +93,7 @@ func (s seeder) seed(ctx context.Context) (policyOutdated bool, err error) {
 		writes = append(writes, clientv3.OpPut(storageClassKey, ""))
 	}
 
+	// Add the missing objects, but never recreate a default StorageClass that the user has deleted.
 	for i, o := range objects {
 		_, isClass := o.object.(*storagev1.StorageClass)
 		exists := found.Responses[i+2].GetResponseRange().Count > 0

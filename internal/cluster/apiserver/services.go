@@ -56,11 +56,12 @@ func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInfo
 		}
 
 		dns, err := s.ensure(ctx, endpoints)
+		// At the first success, report that the Services exist, and check less often from then on.
 		if err == nil && interval == initialCheckInterval {
 			interval = checkInterval
 			close(s.created)
 		}
-		if err == nil { // the start does not wait for this, since a webhook may refuse it
+		if err == nil { // readiness does not depend on the annotation, because a webhook may refuse the update
 			err = s.updateHostAnnotation(ctx, dns)
 		}
 		if err != nil && ctx.Err() == nil {
@@ -78,6 +79,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 		return nil, fmt.Errorf("wait for addresses of Services: %w", err)
 	}
 
+	// kube-dns comes last, so it is the Service that is returned.
 	for _, svc := range []*corev1.Service{kubernetesService(s.cfg), dnsService(s.cfg)} {
 		last, err = s.client.CoreV1().Services(svc.Namespace).Get(ctx, svc.Name, metav1.GetOptions{})
 		if errors.IsNotFound(err) {
@@ -98,6 +100,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 // updateHostAnnotation keeps model.HostAddressesAnnotation up to date.
 func (s *systemServices) updateHostAnnotation(ctx context.Context, dns *corev1.Service) error {
 	addrs, _ := json.Marshal(s.cfg.MachineAddrs) // addresses always encode
+	// A missing annotation counts as an empty list, which encodes as "null".
 	if cmp.Or(dns.Annotations[model.HostAddressesAnnotation], "null") == string(addrs) {
 		return nil
 	}

@@ -35,11 +35,13 @@ type storageOptions struct {
 // GetRESTOptions implements generic.RESTOptionsGetter.
 func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
 	gr = storageResource(gr)
+	// APIServices are not in the main scheme. o is a copy, so this affects only this call.
 	if gr.Group == apiregistration.GroupName {
 		o.scheme = aggregatorscheme.Scheme
 		o.codecs = aggregatorscheme.Codecs
 	}
 
+	// Objects are stored in the preferred version of their group.
 	versions := o.scheme.PrioritizedVersionsForGroup(gr.Group)
 	if len(versions) == 0 {
 		return generic.RESTOptions{}, fmt.Errorf("store %s: no version of its group is registered", gr)
@@ -84,6 +86,8 @@ type customOptions struct {
 // GetRESTOptions implements generic.RESTOptionsGetter.
 func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
 	rest := restOptions(o.store, gr, storagebackend.NewDefaultConfig(keyPrefix, unstructured.UnstructuredJSONScheme))
+	// Upstream creates the storage at the first real request for a kind. From then on, lazyCRDs must stop answering for
+	// it.
 	rest.Decorator = func(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
 		newObject, newList func() runtime.Object, attrs storage.AttrFunc, triggers storage.IndexerFuncs,
 		indexers *cache.Indexers) (storage.Interface, factory.DestroyFunc, error) {

@@ -80,8 +80,7 @@ func NewAPIGroup(scheme *runtime.Scheme, source Source) *genericapiserver.APIGro
 // listNodeMetrics returns the metrics of the selected nodes whose kubelets answer.
 func (s Source) listNodeMetrics(
 	ctx context.Context, byLabel labels.Selector, byField fields.Selector,
-) (found []runtime.Object,
-	err error) {
+) (found []runtime.Object, err error) {
 	nodes, err := s.Nodes.List(byLabel)
 	if err != nil {
 		return nil, err
@@ -116,8 +115,7 @@ func (s Source) listNodeMetrics(
 // fields as in the core API group.
 func (s Source) listPodMetrics(
 	ctx context.Context, byLabel labels.Selector, byField fields.Selector,
-) (found []runtime.Object,
-	err error) {
+) (found []runtime.Object, err error) {
 	pods, err := s.Pods.Pods(genericapirequest.NamespaceValue(ctx)).List(byLabel)
 	if err != nil {
 		return nil, err
@@ -188,6 +186,7 @@ func podMetrics(pod *v1.Pod, s *stats.Summary) *metrics.PodMetrics {
 		if !ok {
 			continue
 		}
+		// The pod's timestamp is that of its oldest container sample.
 		if m.Timestamp.IsZero() || sampledAt.Before(&m.Timestamp) {
 			m.Timestamp = sampledAt
 		}

@@ -20,6 +20,7 @@ func (a *Authority) notAfter(lifetime time.Duration) time.Time {
 // backdate signs the authority's certificate again with an earlier start, if it is not yet valid. Key, subject and
 // expiry stay, so clients that trust the old certificate accept everything that the new one signs.
 func (a *Authority) backdate() error {
+	// Do nothing if the certificate has already started. Also leave a CA alone that is not self-signed.
 	if !a.now().Before(a.cert.NotBefore) || a.cert.CheckSignatureFrom(a.cert) != nil {
 		return nil
 	}
@@ -29,6 +30,7 @@ func (a *Authority) backdate() error {
 		return fmt.Errorf("the clock is before the start of the certificate authority; set the clock (%w)", err)
 	}
 
+	// The old start time was once the present, so clockWarning warns until the clock has reached it.
 	a.minValidTime = a.cert.NotBefore
 	a.pem = p.CertPEM
 	a.Backdated = true

@@ -87,6 +87,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 		return a, a.checkValidity()
 	}
 
+	// Create a new authority only if its file is missing and the directory has no other certificates.
 	if others, _ := fs.Glob(os.DirFS(dir), "*.pem"); len(others) > 0 || !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("read the certificate authority: %w; put a copy of the file back, or %s",
 			err, a.recreateAdvice())
@@ -159,6 +160,7 @@ func (a *Authority) ensureCert(name string, t *x509.Certificate) (KeyPair, error
 	a.writeMu.Lock()
 	defer a.writeMu.Unlock()
 
+	// Pass a copy, because issuing changes the template, which Renew uses again.
 	p, err := a.readOrIssue(name, new(*t))
 	if err != nil {
 		return p, err
@@ -179,8 +181,10 @@ func (a *Authority) readOrIssue(name string, template *x509.Certificate) (KeyPai
 	}
 
 	template.NotAfter = a.notAfter(a.Lifetime)
+	// If the clock is before the old certificate's start, it is wrong. Keep the old expiry, so that the new certificate
+	// is still valid after the clock is corrected.
 	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(template.NotAfter) {
-		template.NotAfter = old.NotAfter // it must still be valid when the clock is corrected
+		template.NotAfter = old.NotAfter
 	}
 
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -203,6 +207,8 @@ func (a *Authority) isReusable(old, want *x509.Certificate) bool {
 		slices.EqualFunc(old.IPAddresses, want.IPAddresses, net.IP.Equal)
 }
 
+// issue signs a certificate for key, and stores both under name. It sets the template's serial number and start. A CA
+// certificate is self-signed.
 func (a *Authority) issue(name string, template *x509.Certificate, key crypto.Signer) (KeyPair, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
@@ -210,7 +216,7 @@ func (a *Authority) issue(name string, template *x509.Certificate, key crypto.Si
 	}
 
 	template.SerialNumber = serial
-	template.NotBefore = time.Unix(0, 0) // a board without a battery starts in the past
+	template.NotBefore = time.Unix(0, 0) // valid even on a board without a clock battery, which boots in the past
 	parent := a.cert
 	signer := a.key
 	if template.IsCA {

@@ -19,9 +19,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// checkLog checks that the log is not older than the database, before etcd truncates a log that seems to end in an
-// unfinished write. If entries that the database already contains are missing in the log, etcd would start but never
-// become ready. checkLog also adds a snapshot to a log that would take too much memory.
+// checkLog inspects etcd's write-ahead log before etcd starts, because etcd truncates a log that seems to end in an
+// unfinished write. It fails if the log lacks entries that the database already contains: etcd would then start, but
+// never become ready. It also resets an interrupted first start, and adds a snapshot if the log would take too much
+// memory.
 func checkLog(dataDir string, log *zap.Logger) error {
 	walDir := filepath.Join(dataDir, "member", "wal")
 	if _, err := os.Stat(walDir); errors.Is(err, fs.ErrNotExist) {
@@ -42,8 +43,8 @@ func checkLog(dataDir string, log *zap.Logger) error {
 	}
 
 	if saved == 0 && logged.last <= 1 && logged.state.GetCommit() == 0 {
-		// A power cut interrupted the first start before entry 1, which adds the only member, was committed. No leader could
-		// be elected. Without a log, etcd starts from scratch and removes wal.tmp.
+		// A power cut interrupted the first start before entry 1, which adds the only member, was committed. So no leader
+		// could ever be elected. Rename the log to wal.tmp: etcd then starts from scratch, and removes that directory.
 		return errors.Join(os.RemoveAll(walDir+".tmp"), os.Rename(walDir, walDir+".tmp"))
 	}
 
@@ -136,7 +137,7 @@ func scanLog(walDir string, saved uint64) (sum logSummary, err error) {
 			}
 			hasSnapshot = true
 			sum.last = max(sum.last, snapshot.GetIndex())
-			sum.redundant = 0
+			sum.redundant = 0 // etcd does not load the entries before a snapshot
 		case wal.EntryType:
 			entry := wal.MustUnmarshalEntry(record.Data)
 			sum.last = entry.GetIndex()

@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// compactInterval is the interval of kube-apiserver: a revision is gone 5 to 10 minutes after the next one.
+	// compactInterval is kube-apiserver's interval. A revision is deleted 5 to 10 minutes after it was superseded.
 	compactInterval = 5 * time.Minute
-	// maxCompactStepBytes triggers compaction by size: a revision is gone one to two steps of writes after the next one.
+	// maxCompactStepBytes limits a step, which is the amount of writes that triggers a compaction by size. A revision is
+	// deleted one to two steps after it was superseded.
 	maxCompactStepBytes = 32 << 20
 	// housekeepingPause is the minimum time between two rounds of the housekeeper.
 	housekeepingPause = 100 * time.Millisecond
@@ -28,7 +29,7 @@ type housekeeper struct {
 	*Store
 	stepBytes        int64
 	revisionAtTick   int64 // the revision at the last tick
-	revisionAtStep   int64 // the revision at the last step
+	revisionAtStep   int64 // the revision at the last compaction by size
 	writtenAtReclaim int64 // quotaMeter.written when all history was last deleted
 	writtenAtStep    int64 // quotaMeter.written at the last compaction by size
 	writtenAtCommit  int64 // quotaMeter.written at the last forced commit
@@ -55,7 +56,7 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 		if err != nil && ctx.Err() == nil {
 			h.log.Warn("compacting the store failed; trying again", "error", err)
 			pause = 10 * time.Second
-			h.meter.wrote.Notify()
+			h.meter.wrote.Notify() // retry after the pause, even without a new write
 		}
 
 		select {
@@ -68,6 +69,7 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 // snapshotRevisionThreshold is how many revisions between two ticks justify a snapshot, which frees etcd's log.
 const snapshotRevisionThreshold = 200
 
+// compactByTime deletes the history from before the previous tick.
 func (h *housekeeper) compactByTime(ctx context.Context) error {
 	old := h.revisionAtTick
 	next, err := h.bumpRevision(ctx) // so that the newest revision of a quiet store expires too, as in upstream
@@ -76,11 +78,12 @@ func (h *housekeeper) compactByTime(ctx context.Context) error {
 	}
 	h.revisionAtTick = next
 	if next-old > snapshotRevisionThreshold {
-		h.requestSnapshot() // lets it drop the entries of its log
+		h.requestSnapshot() // lets etcd drop the entries of its log
 	}
 	return h.compact(ctx, old)
 }
 
+// compactBySize does nothing until stepBytes were written. It then deletes the history from before the previous step.
 func (h *housekeeper) compactBySize(ctx context.Context) error {
 	written := h.meter.written.Load()
 	if written-h.writtenAtStep < h.stepBytes {

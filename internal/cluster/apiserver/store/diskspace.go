@@ -34,7 +34,8 @@ const (
 // the whole database, so it is not repeated after every write to a full store.
 func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error {
 	m := h.meter
-	// sizeInUse omits the writes that etcd has not committed yet, and no later write may come to commit them.
+	// sizeInUse omits the writes that etcd has not committed yet, and no later write may come to commit them. So force a
+	// commit if these writes could take the store over its quota.
 	if written := m.written.Load(); h.sizeInUse()+written-h.writtenAtCommit > m.quota {
 		h.etcd.Server.Backend().ForceCommit()
 		h.writtenAtCommit = written
@@ -44,16 +45,18 @@ func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error 
 	if size > m.quota && h.shouldReclaim(mode) {
 		before := m.written.Load()
 		if err := h.deleteAllHistory(ctx); err != nil {
-			m.freed.Store(true)
+			m.freed.Store(true) // makes shouldReclaim try again in the next round
 			return err
 		}
-		// Writes during the compaction may already be history. They have woken the housekeeper for another round.
+		// Writes during the compaction may have added new history. Do not declare the store full because of them, unless it
+		// is above the ceiling. They have woken the housekeeper, so the next round checks again.
 		size = h.sizeInUse()
 		if m.sizeIfFull.Load() == 0 && size <= m.ceiling {
 			size -= m.written.Load() - before
 		}
 	}
 
+	// Publish whether the store is full. While sizeIfFull is set, quotaMeter.admit refuses growth.
 	wasFull := m.sizeIfFull.Load() > 0
 	switch {
 	case size > m.quota:
@@ -82,7 +85,8 @@ func (h *housekeeper) shouldReclaim(mode recheckMode) bool {
 // deleteAllHistory compacts up to the newest revision, so that sizeInUse is the size of the objects alone.
 func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 	h.writtenAtReclaim = h.meter.written.Load()
-	revision, err := h.bumpRevision(ctx) // etcd keeps a deletion at the revision of the compaction
+	// Compact at a new revision, because etcd keeps a deletion that happened exactly at the compaction's revision.
+	revision, err := h.bumpRevision(ctx)
 	if err != nil {
 		return err
 	}
@@ -90,7 +94,7 @@ func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 		return err
 	}
 
-	// The database counts a page as free only some commits after the one that gave it up.
+	// The database counts a page as free only a few commits after it was released, so force some commits.
 	for range 3 {
 		if _, err := h.bumpRevision(ctx); err != nil {
 			return err
@@ -110,6 +114,7 @@ func (h *housekeeper) defragment() {
 	}
 
 	h.lastDefrag = time.Now()
+	// The copy needs room for the data plus a quarter, and the log must still be able to grow.
 	dir := h.etcd.Server.Cfg.SnapDir()
 	var disk unix.Statfs_t
 	if err := unix.Statfs(dir, &disk); err != nil || int64(disk.Bavail)*int64(disk.Bsize) < inUse*5/4+walReserveBytes {
@@ -117,7 +122,7 @@ func (h *housekeeper) defragment() {
 		return
 	}
 
-	// The log's files stay until the rename is durable: the old database would need them.
+	// Stop deleting old log files until the rename is durable. After a power cut, the old database would need them.
 	h.stopPurging()
 	defer h.startPurging()
 
@@ -130,7 +135,8 @@ func (h *housekeeper) defragment() {
 	}
 }
 
-// startPurging removes the files of the log that etcd has released, until stopPurging.
+// startPurging starts to delete the log files that etcd has released, except the newest two. It sets s.stopPurging,
+// which stops that.
 func (s *Store) startPurging() {
 	stop := make(chan struct{})
 	server := s.etcd.Server

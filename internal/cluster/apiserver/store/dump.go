@@ -26,7 +26,7 @@ const (
 func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		var revision int64
-		key := "\x00"
+		key := "\x00" // the smallest possible key
 		for {
 			answer, err := client.Get(ctx, key, clientv3.WithFromKey(), clientv3.WithLimit(dumpPageSize),
 				clientv3.WithRev(revision))
@@ -47,7 +47,7 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 			if !answer.More {
 				return
 			}
-			key = string(answer.Kvs[len(answer.Kvs)-1].Key) + "\x00"
+			key = string(answer.Kvs[len(answer.Kvs)-1].Key) + "\x00" // the smallest key after this page
 		}
 	}
 }
@@ -83,6 +83,7 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 			return err
 		}
 
+		// All expiring objects share one lease, which is granted when the first one needs it.
 		if o.HasLease && lease == 0 {
 			granted, err := client.Grant(ctx, leaseTTL)
 			if err != nil {

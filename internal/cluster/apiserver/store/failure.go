@@ -40,6 +40,7 @@ func (f *fatalErrorHook) OnWrite(e *zapcore.CheckedEntry, fields []zapcore.Field
 	runtime.Goexit()
 }
 
+// fail records the first fatal error of etcd, with the cause from its log fields, and closes f.done.
 func (f *fatalErrorHook) fail(message string, fields []zapcore.Field) {
 	f.once.Do(func() {
 		cause := errors.New(message)
@@ -84,6 +85,7 @@ func explainError(dir string, err error) error {
 		return fmt.Errorf("there is not enough memory; free some %s: %w", again, err)
 	case mentions(unix.EIO):
 		return fmt.Errorf("the disk of %s has failed; see `dmesg`, and start again when it works: %w", dir, err)
+	// Unreadable files are damaged, unless one of these temporary errors or limits was the cause.
 	case damaged && !mentions(unix.EAGAIN, unix.EINTR, unix.EBUSY, unix.EFBIG):
 		return fmt.Errorf("%w; restore a backup with `minato restore FILE --force`, or delete the instance "+
 			"(nothing in %s was changed): %w", ErrCorrupt, dir, err)

@@ -12,6 +12,7 @@ import (
 // the process are logged as errors. All others are logged at level debug, because etcd retries after its errors or also
 // returns them to its callers.
 func newLog(log *slog.Logger, f *fatalErrorHook) *zap.Logger {
+	// newCore returns a core that takes either only the fatal messages or only the others, and logs them at level.
 	newCore := func(level slog.Level, fatal bool) zapcore.Core {
 		writer := zapcore.AddSync(slog.NewLogLogger(log.Handler(), level).Writer())
 		encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "message"})

@@ -28,11 +28,11 @@ const (
 )
 
 // A Mirror serves the keys with one prefix from memory, so that heartbeats need not reach the disk. All other writes go
-// to etcd first, and are as durable as any.
+// to etcd first, so they are fully durable.
 //
-// Heartbeats need revisions that etcd has not counted. So a write at etcd's revision R gets R*revisionScale, and the
-// heartbeats after it count up from there. Revisions never go back, even after a crash, and an object that was written
-// to the disk keeps its revision.
+// A heartbeat needs a new revision although etcd does not see it. So a write at etcd's revision R gets the revision
+// R*revisionScale, and the heartbeats after it count up from there. Revisions never go back, even after a crash, and an
+// object that was written to the disk keeps its revision.
 type Mirror struct {
 	disk        *clientv3.Client
 	isHeartbeat func(ctx context.Context, key string) bool
@@ -74,6 +74,7 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 		return nil, fmt.Errorf("read the store: %w", err)
 	}
 
+	// Convert etcd's revisions to the Mirror's, which leave room for heartbeats in between.
 	for _, kv := range answer.Kvs {
 		kv.CreateRevision = kv.CreateRevision * revisionScale
 		kv.ModRevision = kv.ModRevision * revisionScale
@@ -114,7 +115,8 @@ func (m *Mirror) Close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// write replaces the value of a key that is at the expected revision; a nil next deletes it.
+// write replaces the value of a key if the key is at the expected revision. An expected revision of 0 means that the
+// key must not exist. A nil next deletes the key. On a conflict, the response has the current value.
 func (m *Mirror) write(ctx context.Context, key string, expected int64,
 	next *mvccpb.KeyValue) (kubernetes.PutResponse, error) {
 	m.writeMu.Lock()
@@ -129,10 +131,12 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 		return kubernetes.PutResponse{KV: old, Revision: m.revision}, nil
 	}
 
+	// Only a heartbeat on an existing key may skip the disk. Even a heartbeat is saved if the revisions up to etcd's next
+	// one are used up. save clears the unsaved mark again.
 	m.unsaved[key] = true
 	revision := m.revision + 1
 	if old == nil || next == nil || revision%revisionScale == 0 || !m.isHeartbeat(ctx, key) {
-		// etcd finishes a write even if its client has left, so the Mirror must learn the result.
+		// Ignore cancellation: etcd finishes a write even if its client has left, and the Mirror must learn the result.
 		saved, err := m.save(context.WithoutCancel(ctx), key, next)
 		if err != nil {
 			return kubernetes.PutResponse{}, err
@@ -158,7 +162,7 @@ func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int
 	return answer.Header.Revision, nil
 }
 
-// applyWrite makes a write visible.
+// applyWrite makes a write visible to readers and watches. old is nil for a creation, and next is nil for a deletion.
 func (m *Mirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyValue) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -227,12 +231,14 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	case q.Revision > 0 && q.Revision < m.oldestRevision:
 		return nil, rpctypes.ErrGRPCCompacted
 	case q.Revision > 0:
+		// To read a past revision, undo the later events on a copy, newest first.
 		values = maps.Clone(values)
 		for _, e := range slices.Backward(m.eventsAfter(q.Revision)) {
 			setOrDelete(values, string(e.Kv.Key), e.PrevKv)
 		}
 	}
 
+	// Without a range end, the request is for a single key.
 	first, end := string(q.Key), string(q.RangeEnd)
 	var keys []string
 	if end != "" {

@@ -26,11 +26,13 @@ func (w mirrorWatcher) RequestProgress(context.Context) error {
 func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv3.OpOption) clientv3.WatchChan {
 	op := clientv3.OpGet(key, options...)
 	answers := make(chan clientv3.WatchResponse)
+	// The watch starts at op.Rev(), so everything up to the revision before it counts as sent.
 	position := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
 	go func() { // ends with ctx
 		defer close(answers)
 
 		for {
+			// Either there is a response to send, or wait is set. A nil channel disables the other case of the select.
 			answer, wait := w.m.nextResponse(position)
 			send := answers
 			if wait != nil {
@@ -58,12 +60,14 @@ type mirrorWatch struct {
 	progressSent int   // how many of the Mirror's progressRequests it has answered
 }
 
-// nextResponse returns the next response of a watch, or else a channel that is closed when there may be one.
+// nextResponse returns the next response of a watch, and advances its position. If there is nothing to send, it returns
+// a channel that is closed when that may have changed.
 func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	answer.Header = &etcdserverpb.ResponseHeader{Revision: m.revision}
+	// Events that the watch needs were already dropped, so cancel it as etcd does after a compaction.
 	if w.revision < m.oldestRevision {
 		answer.Canceled = true
 		answer.CompactRevision = m.oldestRevision
@@ -79,7 +83,9 @@ func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wa
 	w.revision = max(w.revision, m.revision)
 	switch {
 	case len(answer.Events) > 0:
+		// Send the events.
 	case w.progressSent < m.progressRequests && w.revision == m.revision:
+		// A response without events answers a progress request.
 		w.progressSent = m.progressRequests
 	default:
 		wait = m.changed

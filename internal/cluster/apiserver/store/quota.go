@@ -43,7 +43,8 @@ type quotaMeter struct {
 	sizeIfFull atomic.Int64 // the size of a full store, and otherwise 0
 }
 
-// admit returns an error if a store that is full must refuse the operations.
+// admit returns an error if the store is full and ops would create an object or enlarge one too much. Deletions always
+// pass.
 func (m *quotaMeter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []*etcdserverpb.RequestOp) error {
 	size := m.sizeIfFull.Load()
 	if size == 0 {
@@ -60,10 +61,12 @@ func (m *quotaMeter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []
 		if err != nil {
 			return err
 		}
-		if len(old.Kvs) == 0 {
+		if len(old.Kvs) == 0 { // a new object
 			return m.fullError(size)
 		}
 
+		// Small updates pass until the store reaches its ceiling. An object that shrinks may end the full state, so tell the
+		// housekeeper.
 		growth := len(put.Value) - len(old.Kvs[0].Value)
 		if growth > smallGrowth || (growth > 0 && size > m.ceiling) {
 			return m.fullError(size)
@@ -103,7 +106,8 @@ func (s *Store) CheckQuota() error {
 	return nil
 }
 
-// prepare sets the limits. It first clears the NOSPACE alarm of a store that was filled under etcd's own quota.
+// prepare sets the quota and the limits that derive from it, and enforces them once. It first clears the NOSPACE alarm
+// of a store that was filled under etcd's own quota.
 func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 	alarmed := false
 	for _, alarm := range h.etcd.Server.Alarms() {
@@ -121,6 +125,7 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 		}
 	}
 
+	// Delete the history of a large store first, so that the limits below are based on the objects alone.
 	if alarmed || h.sizeInUse() > quota/2 {
 		h.requestSnapshot() // so that the next start need not read the whole log
 		if err := h.deleteAllHistory(ctx); err != nil {
@@ -139,8 +144,9 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 	return h.enforceQuota(ctx, recheckIfShrunk)
 }
 
-// loadMinQuota returns a quarter more than the store held when it first got a quota. Objects from a backup, or from a
-// release with a larger quota, thus never make a store full.
+// loadMinQuota returns the lower limit for the quota: the store's size when it first got a quota, plus a quarter. The
+// first call saves that value in dir. Objects from a backup, or from a release with a larger quota, thus never make a
+// store full.
 func loadMinQuota(dir string, inUse int64) (int64, error) {
 	file := filepath.Join(dir, "least-quota")
 	text, err := os.ReadFile(file)

@@ -47,6 +47,7 @@ func (s *etcdServices) newClient(etcd *etcdserver.EtcdServer) *clientv3.Client {
 	return c
 }
 
+// beginCall read-locks s.running, which the caller must unlock. After stop, it fails without holding the lock.
 func (s *etcdServices) beginCall() error {
 	s.running.RLock()
 	if s.ctx.Err() != nil {

@@ -19,14 +19,16 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// maxRedundantLogBytes limits the bytes of log entries that etcd loads at its start although the database contains
-// them. The housekeeper takes a snapshot at every step, but older releases only took one every 2,000 entries of any
-// size.
+// maxRedundantLogBytes limits the size of the log entries that etcd loads at its start although the database already
+// contains them. This release takes a snapshot at every compaction by size. Older releases took one only every 2,000
+// entries, however large.
 const maxRedundantLogBytes = 2 * maxCompactStepBytes
 
-// writeSnapshot takes a snapshot of a stopped etcd at the entry saved, because etcd loads all entries after the newest
-// snapshot into memory. It deletes no entry, and keeps etcd's own order: the database, the snapshot's file, and then
-// the record in the log. A power cut thus leaves at most a file or an unfinished record, which etcd ignores.
+// writeSnapshot adds a snapshot to the files of a stopped etcd. saved is the index of the last log entry that the
+// database contains. The snapshot saves memory, because etcd loads all entries after the newest snapshot.
+//
+// No entry is deleted, and the writes have etcd's own order: the database, the snapshot's file, and then the record in
+// the log. A power cut thus leaves at most a file or an unfinished record, which etcd ignores.
 func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Logger) error {
 	dir := filepath.Join(dataDir, "member", "snap")
 	members, err := syncedMembers(filepath.Join(dir, "db"))
@@ -39,7 +41,7 @@ func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Log
 		voters.Voters = append(voters.Voters, uint64(m.ID))
 	}
 
-	// Only etcd 3.6 reads this file, after a return to an earlier release.
+	// Only etcd 3.6 reads this file, after a downgrade to an earlier minato release.
 	err = snap.New(log, dir).SaveSnap(&raftpb.Snapshot{
 		Data:     etcdserver.GetMembershipInfoInV2Format(log, membership.NewClusterFromMembers(log, 0, members)),
 		Metadata: &raftpb.SnapshotMetadata{Index: &saved, Term: &logged.savedTerm, ConfState: &voters},
@@ -54,7 +56,8 @@ func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Log
 	walDir := filepath.Join(dataDir, "member", "wal")
 	record := &walpb.Snapshot{Index: &saved, Term: &logged.savedTerm, ConfState: &voters}
 
-	// etcd ignores a snapshot beyond the commit index, which it writes lazily. An entry in the database is committed.
+	// etcd ignores a snapshot beyond the commit index, and the index in the log may lag. Raise it to saved, which is safe
+	// because every entry in the database was committed.
 	logged.state.Commit = new(max(logged.state.GetCommit(), saved))
 	err = appendSnapshot(walDir, record, logged.state, log)
 	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(log, walDir) { // as etcd does with an unfinished write
@@ -96,7 +99,8 @@ func appendSnapshot(walDir string, record *walpb.Snapshot, state *raftpb.HardSta
 		return err
 	}
 	defer w.Close()
-	// A log must be read to its end before it takes records. ReadAll only keeps the entries after the snapshot.
+	// etcd appends to a log only after it was read to its end. ReadAll keeps only the entries after the snapshot in
+	// memory.
 	if _, _, _, err := w.ReadAll(); err != nil && !errors.Is(err, wal.ErrSnapshotNotFound) {
 		return err
 	}

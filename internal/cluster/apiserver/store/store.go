@@ -88,8 +88,9 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// startHousekeeper starts the housekeeper, and waits until it has prepared the store. A fatal error of etcd can end the
-// housekeeper's goroutine or block it forever, so every wait for it also ends with a failure.
+// startHousekeeper starts the goroutine that compacts the store and enforces the quota, and waits until it has prepared
+// the store. A fatal error of etcd can end that goroutine or block it forever, so every wait for it also watches
+// s.failure.
 func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	prepared := make(chan error, 1)
@@ -105,7 +106,7 @@ func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 	go func() { // ends with ctx
 		defer close(ended)
 		s.startPurging()
-		defer func() { s.stopPurging() }() // defragmenting replaces the function
+		defer func() { s.stopPurging() }() // read the field late: defragment restarts purging and replaces it
 		h := &housekeeper{Store: s}
 		err := h.prepare(ctx, quota)
 		prepared <- err
@@ -122,12 +123,14 @@ func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 	}
 }
 
+// open starts etcd, and waits until it is ready.
 func (s *Store) open(ctx context.Context, cfg Config) error {
 	type result struct {
 		etcd *embed.Etcd
 		err  error
 	}
 
+	// Start etcd in a goroutine of its own, because a fatal error ends the calling goroutine (see fatalErrorHook).
 	started := make(chan result, 1)
 	go func() { // ends when etcd has started, or by a failure
 		defer func() {
@@ -151,7 +154,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 			return explainError(cfg.Dir, fmt.Errorf("start etcd: %w", unreadableError{r.err}))
 		}
 		e = r.etcd
-		s.failure.filesRead.Store(true)
+		s.failure.filesRead.Store(true) // later failures no longer suggest damaged files
 	case <-s.failure.done:
 		return s.failure.err
 	}

@@ -14,6 +14,7 @@ type writeRevisions struct {
 	last map[string]int64
 }
 
+// record notes revision as the last write to the resource of each put or delete in ops.
 func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -23,6 +24,9 @@ func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 		if key == nil {
 			key = op.GetRequestDeleteRange().GetKey()
 		}
+
+		// The key /registry/pods/... splits into "", "registry", "pods", and so on, so its prefix has three parts. If
+		// the third part has a dot, it is a group, and the resource is the fourth.
 		parts := bytes.SplitN(key, []byte("/"), 5)
 		depth := 3
 		if len(parts) > depth && bytes.ContainsRune(parts[2], '.') {

@@ -13,7 +13,7 @@ func (h *History) tooLarge() bool { return h.bytes > maxBytes || len(h.sizes) > 
 
 // limitSize drops the oldest events while the history is too large. The newest event always stays.
 func (h *History) limitSize() {
-	// Events never change, so they can be measured without the lock.
+	// Collect the events that are not measured yet. Events never change, so they can be measured after unlocking.
 	h.lock.RLock()
 	h.forgetSizesBefore(*h.start)
 	var added []reflect.Value
@@ -33,6 +33,7 @@ func (h *History) limitSize() {
 		return
 	}
 
+	// Find the oldest event that may stay by forgetting sizes, and then drop the events before it from the ring.
 	for h.tooLarge() && len(h.sizes) > 1 {
 		h.forgetSizesBefore(h.firstMeasured + 1)
 	}
@@ -64,7 +65,7 @@ func sizeOf(v reflect.Value) (size int) {
 		}
 	case reflect.Slice:
 		size = v.Cap() * int(v.Type().Elem().Size())
-		if v.Type().Elem().Kind() != reflect.Uint8 {
+		if v.Type().Elem().Kind() != reflect.Uint8 { // bytes point to nothing more
 			for i := range v.Len() {
 				size += sizeOf(v.Index(i))
 			}

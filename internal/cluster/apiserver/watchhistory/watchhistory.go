@@ -26,7 +26,8 @@ const batchDelay = 100 * time.Millisecond
 type History struct {
 	cacher *cacher.Cacher
 
-	// These point into upstream's watchCache. Event i, from start to before end, is at ring[i%capacity].
+	// These point into upstream's watchCache. The events have the indexes start to end-1, and event i is at
+	// ring[i%capacity].
 	lock                              *sync.RWMutex
 	ring                              reflect.Value
 	capacity, minCapacity, start, end *int
@@ -47,6 +48,7 @@ func New(c *cacher.Cacher) (*History, error) {
 		return nil, errors.New("upstream's Cacher has no ring of events at watchCache.history.cache")
 	}
 
+	// reflect refuses to set a private field, so create a settable value from the field's address.
 	h := &History{cacher: c, ring: reflect.NewAt(ring.Type(), ring.Addr().UnsafePointer()).Elem()}
 	event := reflect.New(ring.Type().Elem().Elem()).Elem()
 	return h, errors.Join(
@@ -106,8 +108,9 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// Trim halves the ring as long as its newest quarter holds all fresh events, which is upstream's own rule. Open watches
-// continue. A new watch that starts before the remaining events is told that its version has expired.
+// Trim shrinks the ring by upstream's own rule: it halves the capacity as long as all fresh events fit into a quarter
+// of it. Open watches continue. A new watch that starts before the remaining events is told that its version has
+// expired.
 func (h *History) Trim(now time.Time) {
 	h.lock.Lock()
 	defer h.lock.Unlock()
@@ -121,6 +124,7 @@ func (h *History) Trim(now time.Time) {
 		return
 	}
 
+	// Drop the events that no longer fit, and copy the others to their positions in the smaller ring.
 	h.dropBefore(*h.end - capacity)
 	ring := reflect.MakeSlice(h.ring.Type(), capacity, capacity)
 	for i := *h.start; i < *h.end; i++ {
@@ -131,7 +135,7 @@ func (h *History) Trim(now time.Time) {
 	*h.capacity = capacity
 }
 
-// dropBefore frees the events before start, which must be an event itself. The caller holds the lock.
+// dropBefore frees the events with an index below start. The event at start must exist. The caller holds the lock.
 func (h *History) dropBefore(start int) {
 	if start <= *h.start {
 		return
