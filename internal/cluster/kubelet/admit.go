@@ -46,7 +46,7 @@ func (w *worker) admitPod(ctx context.Context, observed *kubecontainer.PodStatus
 	switch {
 	case w.desired.isAdmitted():
 		return true, nil
-	case isTerminal(w.pod.Status.Phase) || w.reported:
+	case isTerminal(w.pod.Status.Phase) || w.hasStatus:
 		return false, nil // already rejected
 	case len(observed.SandboxStatuses) > 0:
 		w.desired.markAdmitted()
@@ -76,8 +76,8 @@ func (w *worker) admitPod(ctx context.Context, observed *kubecontainer.PodStatus
 // checkNewPod decides whether to admit a new pod. Before rejecting it, it checks again with a fresh Node from the API,
 // because the scheduler may know of a change that the cached Node lacks.
 func (a *admission) checkNewPod(ctx context.Context, pod *v1.Pod) (result lifecycle.PodAdmitResult, err error) {
-	for _, cached := range []bool{true, false} {
-		node, err := a.getNode(ctx, cached)
+	for _, useCache := range []bool{true, false} {
+		node, err := a.getNode(ctx, useCache)
 		if err != nil {
 			return result, err
 		}

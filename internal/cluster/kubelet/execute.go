@@ -19,7 +19,7 @@ import (
 // w.starts.waiting.
 func (w *worker) executePlan(
 	ctx context.Context, observed *kubecontainer.PodStatus, plan podActions,
-) (next time.Duration,
+) (retryDelay time.Duration,
 	err error) {
 	if plan.killPod {
 		if err := w.killPod(ctx, observed, plan); err != nil || !plan.createSandbox {
@@ -34,10 +34,10 @@ func (w *worker) executePlan(
 	}
 
 	if len(plan.resize) > 0 || plan.updatePodLimits {
-		next = w.resizer.actuateResize(ctx, w.pod, plan.resize)
+		retryDelay = w.resizer.actuateResize(ctx, w.pod, plan.resize)
 	}
 	if len(plan.start) == 0 && !plan.createSandbox {
-		return next, nil
+		return retryDelay, nil
 	}
 
 	sandbox, err := w.ensureSandbox(ctx, observed, plan)
@@ -48,13 +48,13 @@ func (w *worker) executePlan(
 	for _, start := range plan.start {
 		wait, started := w.starts.tryStart(ctx, w.pod, start.container, sandbox)
 		if wait > 0 {
-			next = shorterDelay(next, wait)
+			retryDelay = shorterDelay(retryDelay, wait)
 		}
 		if !started && start.init && !podutil.IsRestartableInitContainer(start.container) {
 			break
 		}
 	}
-	return next, nil
+	return retryDelay, nil
 }
 
 // killPod stops all containers and the sandbox. If a new sandbox will follow, it removes the init containers, because

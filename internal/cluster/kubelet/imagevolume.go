@@ -41,10 +41,10 @@ func (s *containerStarter) pullImageVolumes(ctx context.Context, pod *v1.Pod, c 
 			continue
 		}
 
-		volume := *c // attributes Events and back-off to the container
-		volume.Image = v.Image.Reference
-		volume.ImagePullPolicy = v.Image.PullPolicy
-		id, err := s.images.ensureImage(ctx, pod, &volume, sandbox)
+		standIn := *c // attributes Events and back-off to the container
+		standIn.Image = v.Image.Reference
+		standIn.ImagePullPolicy = v.Image.PullPolicy
+		id, err := s.images.ensureImage(ctx, pod, &standIn, sandbox)
 		if err != nil {
 			return nil, err
 		}

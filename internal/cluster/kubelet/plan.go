@@ -175,20 +175,20 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		return false
 	}
 
-	message, reason, changed := reasonToKill(c, s, probes, "Container")
+	message, reason, specChanged := reasonToKill(c, s, probes, "Container")
 	if message == "" {
-		differs, restart := needsResize(pod, c, s)
-		if differs && !restart {
+		differs, needsRestart := needsResize(pod, c, s)
+		if differs && !needsRestart {
 			a.resize = append(a.resize, resizeAction{c, s})
 		}
-		if !restart {
+		if !needsRestart {
 			return true
 		}
 		message = fmt.Sprintf("Container %s resize requires restart", c.Name)
-		changed = true
+		specChanged = true
 	}
 
-	if changed || policyAllowsRestart(pod, c) {
+	if specChanged || policyAllowsRestart(pod, c) {
 		message += ", will be restarted"
 		a.start = append(a.start, startAction{container: c})
 	}
@@ -202,7 +202,7 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 func reasonToKill(
 	c *v1.Container, s *kubecontainer.Status, probes probeStateFunc, kind string,
 ) (message string, reason killReason,
-	changed bool) {
+	specChanged bool) {
 	if s.Hash != kubecontainer.HashContainer(c) {
 		return fmt.Sprintf("%s %s definition changed", kind, c.Name), killReasonOther, true
 	}
@@ -235,21 +235,21 @@ func planInitContainers(
 	}
 
 	initialized = wasInitialized(pod, status)
-	nextKnown := initialized // whether it is known which init container starts next
-	var start []int
+	progressKnown := initialized // whether it is known which init container starts next
+	var startIndexes []int
 	last := len(pod.Spec.InitContainers) - 1
 	for i := last; i >= 0; i-- {
 		c := &pod.Spec.InitContainers[i]
 		sidecar := podutil.IsRestartableInitContainer(c)
 		s := status.FindContainerStatusByName(c.Name)
 		if s == nil {
-			if nextKnown && sidecar {
-				start = append(start, i)
+			if progressKnown && sidecar {
+				startIndexes = append(startIndexes, i)
 			}
 			continue
 		}
 
-		if nextKnown && !sidecar {
+		if progressKnown && !sidecar {
 			continue
 		}
 
@@ -258,25 +258,25 @@ func planInitContainers(
 			return false
 		}
 		if restart {
-			start = append(start, i)
+			startIndexes = append(startIndexes, i)
 		}
 
-		if !nextKnown && done {
+		if !progressKnown && done {
 			if i == last {
 				initialized = true
 			} else {
-				start = append(start, i+1)
+				startIndexes = append(startIndexes, i+1)
 			}
 		}
-		nextKnown = true
+		progressKnown = true
 	}
 
-	if !nextKnown {
-		start = []int{0}
+	if !progressKnown {
+		startIndexes = []int{0}
 	}
 
-	for i := len(start) - 1; i >= 0; i-- {
-		a.start = append(a.start, startAction{container: &pod.Spec.InitContainers[start[i]], init: true})
+	for i := len(startIndexes) - 1; i >= 0; i-- {
+		a.start = append(a.start, startAction{container: &pod.Spec.InitContainers[startIndexes[i]], init: true})
 	}
 	return initialized
 }
@@ -294,8 +294,8 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 			return false, false
 		}
 
-		state, ok := probes(s.ID.ID)
-		done = ok && state.Started // regardless of liveness
+		state, probed := probes(s.ID.ID)
+		done = probed && state.Started // regardless of liveness
 
 		message, reason, _ := reasonToKill(c, s, probes, "Init container")
 		differs, needsRestart := needsResize(pod, c, s)

@@ -96,8 +96,8 @@ func (r *podResizer) updateAllocation(
 	}
 
 	pending := &pendingResize{reason: reason, message: message, generation: want.Generation}
-	isNew := r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation
-	if isNew {
+	newlyPending := r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation
+	if newlyPending {
 		// Without a saved allocation, a later process would mistake the requested resources for allocated ones.
 		if err := r.saveAllocation(current); err != nil {
 			return 0, err
@@ -150,7 +150,7 @@ func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 // success.
 func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []resizeAction) time.Duration {
 	// After startup, the limits of the pod's cgroup are unknown. They are most likely correct, so no Event is recorded.
-	quiet := r.actuated == nil && len(resizes) == 0 && r.failure == ""
+	skipEvent := r.actuated == nil && len(resizes) == 0 && r.failure == ""
 
 	err := r.checkMemoryLimits(pod, resizes)
 	if err == nil {
@@ -164,7 +164,7 @@ func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []r
 	}
 
 	if err == nil {
-		if !quiet {
+		if !skipEvent {
 			r.recorder.Event(pod, v1.EventTypeNormal, events.ResizeCompleted,
 				events.PodResizeCompletedMsg(klog.Logger{}, pod, pod.Generation))
 		}

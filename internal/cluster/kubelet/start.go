@@ -151,10 +151,10 @@ func isImageMissing(reason string) bool {
 
 // checkRestartBackOff returns a *startError if the container has exited and its restart is not due yet.
 func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *kubecontainer.PodStatus) error {
-	i := slices.IndexFunc(observed.ContainerStatuses, func(s *kubecontainer.Status) bool {
+	lastExited := slices.IndexFunc(observed.ContainerStatuses, func(s *kubecontainer.Status) bool {
 		return s.Name == c.Name && s.State == kubecontainer.ContainerStateExited
 	})
-	if i < 0 {
+	if lastExited < 0 {
 		return nil
 	}
 
@@ -165,7 +165,7 @@ func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *
 		s.restarts[c.Name] = backOff
 	}
 
-	due, ok := backOff.tryRestart(observed.ContainerStatuses[i])
+	due, ok := backOff.tryRestart(observed.ContainerStatuses[lastExited])
 	if ok {
 		return nil
 	}

@@ -83,7 +83,7 @@ func (s *staticPods) run(ctx context.Context) {
 	case <-time.After(mirrorSyncTimeout):
 	}
 
-	var synced bool
+	var syncedOnce bool
 	for ctx.Err() == nil {
 		next := manifestRescanInterval
 		if err := s.sync(ctx); err != nil && ctx.Err() == nil {
@@ -91,8 +91,8 @@ func (s *staticPods) run(ctx context.Context) {
 			next = time.Second
 		}
 
-		if !synced {
-			synced = true
+		if !syncedOnce {
+			syncedOnce = true
 			close(s.started)
 		}
 

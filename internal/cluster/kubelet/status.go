@@ -331,9 +331,9 @@ func (r statusReport) missingContainerStatus(
 		}
 	}
 
-	plainInit := kind == kindInit && !podutil.IsRestartableInitContainer(spec)
+	nonSidecarInit := kind == kindInit && !podutil.IsRestartableInitContainer(spec)
 	switch {
-	case plainInit && status.State.Waiting != nil && anyRegularContainerExists(r.pod, r.observed):
+	case nonSidecarInit && status.State.Waiting != nil && anyRegularContainerExists(r.pod, r.observed):
 		status.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{
 			Reason:  "Completed",
 			Message: "Unable to get init container status from container runtime and pod has been initialized, treat it as exited normally",

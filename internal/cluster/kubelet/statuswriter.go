@@ -186,7 +186,7 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 	w.mu.Lock()
 	id := entry.id
 	sent := entry.wanted
-	version := entry.version
+	versionBefore := entry.version
 	patch, err := statusPatch(entry.objectUID, entry.inAPI, sent)
 	if err != nil || patch == nil {
 		entry.markWritten()
@@ -214,7 +214,7 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 	}
 
 	entry.observePod(patched)
-	if entry.version == version {
+	if entry.version == versionBefore {
 		entry.inAPI = sent // the patch changed nothing, so both statuses mean the same
 	}
 	return nil

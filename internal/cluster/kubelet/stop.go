@@ -175,7 +175,7 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, obser
 // stopAll stops all running containers of a pod. Regular containers stop in parallel, and sidecars stop after them, in
 // reverse order.
 func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kubecontainer.PodStatus) error {
-	var regular, wg sync.WaitGroup
+	var regularStops, wg sync.WaitGroup
 	errs := make(chan error, len(status.ContainerStatuses))
 	sidecars := make(map[string]killAction)
 	for _, c := range status.ContainerStatuses {
@@ -192,25 +192,25 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 			sidecars[c.Name] = kill
 			continue
 		}
-		regular.Go(func() { errs <- s.stopContainer(ctx, pod, kill, status.IPs, nil) })
+		regularStops.Go(func() { errs <- s.stopContainer(ctx, pod, kill, status.IPs, nil) })
 	}
 
 	regularDone := make(chan struct{})
 	wg.Go(func() {
-		regular.Wait()
+		regularStops.Wait()
 		close(regularDone)
 	})
 
-	previous := regularDone
+	previousDone := regularDone
 	for _, c := range slices.Backward(pod.Spec.InitContainers) {
 		if kill, ok := sidecars[c.Name]; ok {
-			predecessorsDone := previous
+			predecessorsDone := previousDone
 			done := make(chan struct{})
 			wg.Go(func() {
 				errs <- s.stopContainer(ctx, pod, kill, status.IPs, predecessorsDone)
 				close(done)
 			})
-			previous = done
+			previousDone = done
 		}
 	}
 

@@ -99,7 +99,7 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 
 // refreshGracePeriod loads the latest version of the pod. If its deletion grace period has become shorter, it returns
 // the new one and true.
-func (w *worker) refreshGracePeriod() (seconds int64, ok bool) {
+func (w *worker) refreshGracePeriod() (seconds int64, shortened bool) {
 	before := w.pod.DeletionGracePeriodSeconds
 	w.refreshPod()
 	after := w.pod.DeletionGracePeriodSeconds

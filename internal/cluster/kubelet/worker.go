@@ -69,7 +69,7 @@ type worker struct {
 	apiPod        *v1.Pod // as the API has it; nil if only the runtime has the pod
 	pod           *v1.Pod // apiPod with the resources that are allocated to it
 	status        v1.PodStatus
-	reported      bool          // whether status has been set
+	hasStatus     bool          // whether status has been set
 	retryDelay    time.Duration // current back-off after failed syncs
 	startedAt     time.Time     // status.StartTime on the monotonic clock
 	probedIDs     []string      // IDs of the containers that the monitor watches
@@ -184,7 +184,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if ok, err := w.admitPod(ctx, observed); !ok {
+	if admitted, err := w.admitPod(ctx, observed); !admitted {
 		return 0, err
 	}
 
@@ -425,7 +425,7 @@ func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 // reportStatus computes the pod's status and queues it for writing. cause is nil unless the node has failed the pod.
 func (w *worker) reportStatus(observed *kubecontainer.PodStatus, state podRunState, cause *failureCause) {
 	old := w.status
-	if !w.reported {
+	if !w.hasStatus {
 		old = w.pod.Status
 	}
 
@@ -447,6 +447,6 @@ func (w *worker) reportStatus(observed *kubecontainer.PodStatus, state podRunSta
 
 func (w *worker) setStatus(s v1.PodStatus) {
 	w.status = s
-	w.reported = true
+	w.hasStatus = true
 	w.statuses.setStatus(w.pod, w.mirrors.objectUID(w.pod), s)
 }

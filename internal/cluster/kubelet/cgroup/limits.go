@@ -87,11 +87,11 @@ func GetLimits(path string) (Limits, error) {
 
 // parseSetting parses the value of one control file into the matching fields of l.
 func (l *Limits) parseSetting(s setting) (err error) {
-	parseLimit := func(word string) (n int64) {
-		if word == "max" {
+	parseLimit := func(text string) (n int64) {
+		if text == "max" {
 			return 0
 		}
-		n, parseErr := strconv.ParseInt(word, 10, 64)
+		n, parseErr := strconv.ParseInt(text, 10, 64)
 		err = errors.Join(err, parseErr)
 		return max(n, 0)
 	}

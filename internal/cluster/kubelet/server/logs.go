@@ -59,9 +59,9 @@ func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
 
 	path := s.logFile(pod, instance)
 	w.Header().Set("Content-Type", "text/plain")
-	out, errs := selectStreams(r.URL.Query().Get("stream"), &flushWriter{w})
+	out, errOut := selectStreams(r.URL.Query().Get("stream"), &flushWriter{w})
 	stdout := &countingWriter{Writer: out}
-	stderr := &countingWriter{Writer: errs}
+	stderr := &countingWriter{Writer: errOut}
 
 	file, _ := os.Stat(path) // nil if there is no log
 	err = logs.ReadLogs(r.Context(), path, instance.Id, options, logAwareRuntime{s.Runtime}, stdout, stderr)

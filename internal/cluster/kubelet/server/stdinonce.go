@@ -65,7 +65,7 @@ type stdinOnceAttacher struct {
 // AttachContainer forwards stdin to the container and streams its log. It returns once the container has exited and all
 // of its output has been sent.
 func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, in io.Reader,
-	out, errs io.WriteCloser, _ bool,
+	out, errOut io.WriteCloser, _ bool,
 	_ <-chan streaming.TerminalSize) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var input sync.WaitGroup
@@ -83,7 +83,7 @@ func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, 
 	path := a.logFile(a.pod, a.container)
 	sent := a.logOffsets.take(a.container.Id, path)
 	stdout := &skippingWriter{Writer: orDiscard(out), bytesToSkip: sent.stdout}
-	stderr := &skippingWriter{Writer: orDiscard(errs), bytesToSkip: sent.stderr}
+	stderr := &skippingWriter{Writer: orDiscard(errOut), bytesToSkip: sent.stderr}
 	options := &logs.LogOptions{Follow: true}
 	return logs.ReadLogs(ctx, path, a.container.Id, options, logAwareRuntime{a.Runtime}, stdout, stderr)
 }

@@ -27,10 +27,10 @@ func (v Volumes) trustBundleFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProject
 // podCertificateFiles returns the files for a podCertificate projection. After minato restarts, it reuses the files on
 // disk until the signer has issued a new certificate. Otherwise the pod's containers could not restart in the meantime,
 // and the volume's other sources would not be updated.
-func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, source int) (fileSet, error) {
-	spec := volume.Projected.Sources[source].PodCertificate
+func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, sourceIndex int) (fileSet, error) {
+	spec := volume.Projected.Sources[sourceIndex].PodCertificate
 	result := make(fileSet)
-	key, chain, credentialsErr := v.Certificates.Credentials(pod, volume.Name, source)
+	key, chain, credentialsErr := v.Certificates.Credentials(pod, volume.Name, sourceIndex)
 	contents := map[string][]byte{
 		spec.KeyPath:              key,
 		spec.CertificateChainPath: chain,
