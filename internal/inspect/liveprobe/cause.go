@@ -267,6 +267,7 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	f := e.diagnoseUnreachable(sameOutcome)
 	if b.Outcome == Refused {
 		f = e.diagnoseRefusal(b)
+		f.portClosed = b.sockets != nil && !b.isListening()
 	}
 
 	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause

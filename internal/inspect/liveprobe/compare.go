@@ -40,12 +40,13 @@ type finding struct {
 	fault         explain.Fault
 	advice        []string
 	certain       bool // the cause was observed, not guessed
+	portClosed    bool // the sockets show that nothing listens at the address and port of the backend
 	wrongBindAddr bool // the application listens on the right port but the wrong address
 }
 
 // code returns the diagnostic code for the finding.
 func (f finding) code() model.Code {
-	if f.certain && f.fault == "" && f.cause == "" {
+	if f.portClosed {
 		return model.PortClosed
 	}
 	return f.fault.Code()

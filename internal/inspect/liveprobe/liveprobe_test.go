@@ -364,3 +364,19 @@ func TestANameThatSurprisesIsFollowedToTheBackendsOfItsService(t *testing.T) {
 		t.Errorf("got %+v with %+v: %v", r, r.Probe, err)
 	}
 }
+
+func TestThePortIsClosedOnlyIfTheSocketsShowIt(t *testing.T) {
+	for sockets, want := range map[string]model.Code{
+		"header":       model.PortClosed,
+		atAll80:        model.PortClosed,
+		atLoopback8080: model.PortClosed,
+		atAll8080:      model.ProbeFailed,
+		"":             model.ProbeFailed,
+	} {
+		r := delivered("node1")
+		n := network{address: outcomes(Refused), backends: outcomes(Refused), sockets: sockets}
+		if err := Probe(t.Context(), &r, &n, noService); err != nil || r.Code != want {
+			t.Errorf("%q: got %s and %v, want %s", sockets, r.Code, err, want)
+		}
+	}
+}
