@@ -102,16 +102,23 @@ func (o Outcome) isFailure() bool { return o.verdict() != "" && !o.isSuccess() }
 
 // Observation is the outcome of a step, with any detail such as an error message.
 type Observation struct {
-	Outcome Outcome    `json:"Outcome"`
-	Detail  string     `json:"Detail"`
-	server  netip.Addr // the DNS server that timed out; see DNSTimeoutObservation
+	Outcome Outcome `json:"Outcome"`
+	Detail  string  `json:"Detail"`
 }
+
+// dnsServersPrefix precedes the servers in the Detail of a DNS timeout. The probe's image may be from a different
+// release than the CLI, so this text must not change.
+const dnsServersPrefix = "asked "
 
 // DNSTimeoutObservation returns the Observation for a DNS query that got no reply.
 func DNSTimeoutObservation(servers []string) Observation {
-	all := strings.Join(servers, ", ")
-	only, _ := netip.ParseAddr(all) // invalid if there are several servers
-	return Observation{Outcome: NoAnswer, Detail: "asked " + all, server: only}
+	return Observation{Outcome: NoAnswer, Detail: dnsServersPrefix + strings.Join(servers, ", ")}
+}
+
+// dnsServer returns the server of a DNSTimeoutObservation. The address is invalid if several servers were queried.
+func (o Observation) dnsServer() netip.Addr {
+	server, _ := netip.ParseAddr(strings.TrimPrefix(o.Detail, dnsServersPrefix))
+	return server
 }
 
 // Observations holds the results of running Steps.

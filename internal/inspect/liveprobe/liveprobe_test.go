@@ -2,6 +2,7 @@ package liveprobe
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -66,7 +67,11 @@ func (n *network) Run(_ context.Context, s Steps) (Observations, error) {
 	if s.URL != nil {
 		seen.Status, seen.HTTP = ParseStatus(n.http)
 	}
-	return seen, nil
+	// A probe in minato's image returns its observations as JSON.
+	var decoded Observations
+	text, _ := json.Marshal(seen)
+	err := json.Unmarshal(text, &decoded)
+	return decoded, err
 }
 
 func (n *network) Sockets(_ context.Context, pod, _ string) (string, error) {
