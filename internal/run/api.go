@@ -19,8 +19,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// startAPI starts the Kubernetes API server, listening on loopback and on the node network, and waits until it is
-// ready.
+// startAPI starts the Kubernetes API server on loopback and on the node network, and waits until it is ready. If the
+// Gateway API is enabled, it then watches the GatewayClass CRD.
 func (r *runner) startAPI() error {
 	nodeListener, err := r.listenAPI(r.apiAddr().Addr().String())
 	if err != nil {
@@ -56,6 +56,7 @@ func (r *runner) startAPI() error {
 	r.Run("size of the store", func(ctx context.Context) error { return reportStoreQuota(ctx, r.board, api.CheckQuota) })
 	r.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 
+	// The timeout does not count the time in which this process is busy, so a slow machine does not fail.
 	ctx, cancel := busy.WithTimeout(r.Context(), startupTimeout, os.Getpid())
 	defer cancel()
 	if err := api.WaitReady(ctx); err != nil || r.cfg.NoGatewayAPI {
@@ -129,7 +130,8 @@ func (r *runner) writeKubeconfig() error {
 	}
 
 	file := r.inst.KubeconfigPath()
-	if _, err := os.Stat(file); err != nil { // the user needs access to the new file's directory
+	// On the first write, give the directory to the user, who could not open the file otherwise.
+	if _, err := os.Stat(file); err != nil {
 		if err := os.Chown(filepath.Dir(file), r.opt.Owner.UID, r.opt.Owner.GID); err != nil {
 			return fmt.Errorf("give the state folder to its user: %w", err)
 		}

@@ -28,6 +28,7 @@ func (r *runner) watchCertificates(ctx context.Context) error {
 			findings = append(findings, status.Observation{Part: "certificates", Text: warning})
 		}
 
+		// Write the admin certificate to the kubeconfigs if it has changed. After a failure, retry less often.
 		cert, key := api.AdminKeyPair()
 		if !bytes.Equal(cert, writtenCert) {
 			err := kubeconfig.UpdateClientCert(r.inst.KubeconfigPath(), r.inst.KubeContext(), cert, key)

@@ -100,19 +100,20 @@ func (r *runner) startCluster() error {
 		return scheduler.Run(ctx, scheduler.Config{RESTConfig: schedulerConfig, Informers: api.Informers()})
 	})
 
+	// The control socket comes last, because its handlers use the kubelets and the Service layer.
 	return r.startControlSocket(func(ctx context.Context) *podlookup.Lookup {
 		return &podlookup.Lookup{Ctx: ctx, Client: client}
 	})
 }
 
-// isNodeAlive reports whether a virtual node can reach the API server. Such a node could renew its Lease, even if it is
-// too slow to do so in time.
+// isNodeAlive reports whether a virtual node can reach the API server. Such a node has not failed, even if it is too
+// slow to renew its Lease in time.
 func (r *runner) isNodeAlive(name string) bool {
 	n, err := r.fleet.LookupNode(name)
 	return err == nil && !n.IsPartitioned() && r.network.CanReachAPI(r.Context(), name)
 }
 
-// applyRestrictions adds the instance settings that are not stored in the API to a batch.
+// applyRestrictions copies settings of the instance into a batch, because they cannot be read from the API.
 func (r *runner) applyRestrictions(b *source.Batch) {
 	machines := r.cfg.HostAddrs()
 	for _, n := range r.cfg.Nodes {
@@ -139,6 +140,7 @@ func (r *runner) applyRestrictions(b *source.Batch) {
 // startServices starts the Service layer of every node, and the cluster-wide status writers.
 func (r *runner) startServices(api statuswriter.API) error {
 	events := statuswriter.NewEventRecorder(api, 0)
+	// When a proxy opens or closes a port, wake both the Ingress and the Gateway status writers.
 	proxiesChanged, targetPortsChanged := wake.New(), wake.New()
 	proxyChanged := func() {
 		proxiesChanged.Notify()
@@ -165,6 +167,7 @@ func (r *runner) startServices(api statuswriter.API) error {
 	r.Run("events about Services", events.Run)
 
 	addresses := statuswriter.AddressConfig{API: api}
+	// With --host, the node shares its network with other machines, and its address may change.
 	if r.cfg.HostIsNode {
 		r.network.WatchIngress(r.hostIngressExposure)
 		addresses.ProbeAddrs = r.neighbours.Probe
@@ -180,7 +183,8 @@ func (r *runner) startServices(api statuswriter.API) error {
 		statuswriter.DNSConfigWriter{API: api, Check: r.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
 
 	var err error
-	api.Client, err = kube.NewClient(r.api.Load().PrivilegedConfig()) // the agent role may not create objects
+	// The Ingress and Gateway writers create objects, which the agent role may not do.
+	api.Client, err = kube.NewClient(r.api.Load().PrivilegedConfig())
 	if err != nil {
 		return err
 	}
@@ -197,7 +201,7 @@ func (r *runner) startServices(api statuswriter.API) error {
 		HostPorts: hostPorts,
 		ProxyPorts: func(name string) (ports route.Ports, known bool) {
 			n, err := r.fleet.LookupNode(name)
-			if err != nil {
+			if err != nil { // no virtual node has this name, so it is certain that no proxy listens there
 				return route.Ports{}, true
 			}
 			return n.Services.IngressPorts()
@@ -215,7 +219,8 @@ func (r *runner) startServices(api statuswriter.API) error {
 // hostIngressExposure describes how other machines reach Ingresses when the host itself is the node (--host).
 func (r *runner) hostIngressExposure() nodes.IngressExposure {
 	ports, _ := r.fleet.Nodes[0].Services.IngressPorts()
-	if ports != route.DefaultPorts { // no client connects to other ports directly
+	// A proxy on fallback ports is not reachable directly, because clients use ports 80 and 443.
+	if ports != route.DefaultPorts {
 		return nodes.IngressExposure{}
 	}
 	ingressService := r.builder.Current().Service(model.IngressService)
@@ -225,7 +230,8 @@ func (r *runner) hostIngressExposure() nodes.IngressExposure {
 	}
 }
 
-// servesTargetPort reports whether the named node's proxy listens on a Gateway target port.
+// servesTargetPort reports whether the named node's proxy listens on a Gateway target port. A node that is not part of
+// the instance is known not to listen.
 func (r *runner) servesTargetPort(name string, port uint16) (listening, known bool) {
 	n, err := r.fleet.LookupNode(name)
 	if err != nil {
@@ -311,11 +317,13 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		return err
 	}
 
+	// Dial through the node, so that the kubelet loses the API server while the node is partitioned.
 	cfg.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) { return n.DialAPI(ctx) }
 	client, err := kube.NewClient(cfg)
 	if err != nil {
 		return err
 	}
+	// Issue the kubelet's serving certificate. servingCert fetches the current one on each use.
 	if _, err := api.IssueKubeletCert(n.Name, n.Addrs...); err != nil {
 		return err
 	}
@@ -442,6 +450,7 @@ func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 		return backup.WriteObjects(w, r.inst, r.cfg, r.api.Load().DumpObjects(ctx))
 	}
 
+	// Also serve the read-only requests through the API server.
 	r.gate.SetHandler(backend.ReadOnlyMux())
 
 	socket, err := r.sockets.Listener("control", func() (net.Listener, error) {

@@ -12,8 +12,8 @@ import (
 )
 
 // setUpDaemon prepares the process for memory pressure, user logout and system shutdown. It must run before containerd
-// starts, which inherits the OOM score and the systemd scope. Failures are not fatal, because the cluster works
-// regardless.
+// starts, because containerd inherits the OOM score and the systemd scope. Failures are not fatal, because the cluster
+// works regardless.
 func (r *runner) setUpDaemon() {
 	if err := containerd.LowerOOMScores(r.containerdConfig()); err != nil {
 		r.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
@@ -26,7 +26,10 @@ func (r *runner) setUpDaemon() {
 		return
 	}
 
-	ctx := context.WithoutCancel(r.Context()) // a signal must not leave running pods without their unit
+	// Finish even after a signal, so that running pods are never left without their shutdown unit.
+	ctx := context.WithoutCancel(r.Context())
+
+	// Move the processes out of the login session, where a logout could kill them.
 	if r.opt.Detached && systemd.InLoginSession() {
 		pids := append(containerd.PIDs(r.containerdConfig()), os.Getpid())
 		scope := instance.ScopeUnit(r.inst, os.Getpid())

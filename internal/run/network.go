@@ -28,6 +28,7 @@ import (
 // startNetwork starts the node network and each node's DNS server. DNS starts this early because pods from a previous
 // run may already be sending queries.
 func (r *runner) startNetwork() error {
+	// Nodes that were stopped, killed or paused before the restart keep that condition.
 	conditions, err := r.inst.LoadNodeConditions()
 	if err != nil {
 		return err
@@ -60,7 +61,8 @@ func (r *runner) startNetwork() error {
 		r.Printf("  warning: %s", f.Text)
 	}
 
-	if err := r.saveConfig(); err != nil { // now that the ranges are known to be free
+	// Save the configuration only now, when its ranges are known to be free.
+	if err := r.saveConfig(); err != nil {
 		return err
 	}
 	if err := r.createFleet(conditions); err != nil {
@@ -143,8 +145,8 @@ func (r *runner) createFleet(conditions map[string]string) error {
 	return nil
 }
 
-// findMachineAddrs returns the addresses at which pods reach the user's machine. A container without --publish, such as
-// a CI job, counts as that machine itself.
+// findMachineAddrs returns the addresses at which pods reach the user's machine. In a container with --publish, that is
+// the machine that runs the container. Without --publish, as in a CI job, it is the container itself.
 func (r *runner) findMachineAddrs() []netip.Addr {
 	if r.cfg.HostIsNode {
 		return r.cfg.Nodes[0].Addrs
@@ -224,6 +226,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		networkCfg.Families = append(networkCfg.Families, family)
 	}
 
+	// With --host, minato's DNS addresses and nftables tables are in the host's own network namespace.
 	if cfg.HostIsNode {
 		networkCfg.DataPath = nodes.DataPath{
 			Addrs: cfg.DNSAddrs(),

@@ -34,6 +34,7 @@ func (e *lazyEnforcer) waitUntilReady(ctx context.Context) (*policies.Enforcer, 
 	case <-e.ready:
 	case <-ctx.Done():
 	}
+	// Check again, because select picks at random if both channels are ready.
 	select {
 	case <-e.ready:
 		return e.Enforcer, nil

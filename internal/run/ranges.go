@@ -42,8 +42,10 @@ func existsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
 const resolverPollInterval = 2 * time.Second
 
 // startServiceRanges keeps the host and the data planes in sync with the ServiceCIDR objects, the ClusterIPs and the
-// host's DNS servers. It runs before the data planes start, so that they keep dropping traffic to unallocated
-// ClusterIPs in added ranges across a restart.
+// host's DNS servers.
+//
+// It must run before the data planes start. Otherwise, after a restart, they would briefly stop dropping traffic to
+// unallocated ClusterIPs in ranges that were added later.
 func (r *runner) startServiceRanges() error {
 	changed := wake.New()
 	serviceCIDRs, err := r.api.Load().WatchServiceCIDRs(changed.Notify)
@@ -51,6 +53,8 @@ func (r *runner) startServiceRanges() error {
 		return err
 	}
 
+	// update passes changed ranges and DNS servers to the host, and the host's resulting ranges to the nodes. If a node
+	// fails, guarded is nil, so the next call tries again.
 	var knownCIDRs, guarded []netip.Prefix
 	var knownServers []netip.Addr
 	update := func(ctx context.Context) {

@@ -14,18 +14,20 @@ import (
 	"minato/internal/sys/handover"
 )
 
-// acquireInstance takes the instance lock. With --replace, it first inherits the sockets of the running process.
+// acquireInstance takes the instance lock. With --replace, it first takes over from the running process and inherits
+// its sockets. replaced reports whether there was such a process.
 func (r *runner) acquireInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
 	r.sockets = handover.New()
 	unlock, err = r.inst.Lock()
 	switch {
-	case !errors.Is(err, instance.ErrAlreadyRunning):
+	case !errors.Is(err, instance.ErrAlreadyRunning): // the lock was free, or locking failed for another reason
 		return unlock, false, err
 	case !r.opt.Replace:
 		return nil, false, fmt.Errorf("%w; stop it with `minato down --name %s`, replace it with `minato up --replace`, or "+
 			"choose another --name", err, r.inst.Name)
 	}
 
+	// Check the new settings first, while the old process can still continue.
 	if _, err := nodes.Preflight(NetworkConfig(r.inst, r.cfg, r.opt.Log)); err != nil {
 		return nil, false, fmt.Errorf("%w; the running process continues", err)
 	}
@@ -37,7 +39,8 @@ func (r *runner) acquireInstance(ctx context.Context) (unlock func(), replaced b
 		}
 		return err
 	})
-	if errors.Is(err, handover.ErrNoPredecessor) { // the process is starting, has exited, or does not support handover
+	// The old process is starting, has exited, or does not support handover. Stop it without taking its sockets.
+	if errors.Is(err, handover.ErrNoPredecessor) {
 		unlock, err = teardown.StopProcess(ctx, r.inst, r.Reporter)
 		return unlock, err == nil, err
 	}
@@ -45,6 +48,7 @@ func (r *runner) acquireInstance(ctx context.Context) (unlock func(), replaced b
 		return nil, false, err
 	}
 
+	// The old process has handed over its sockets and released the lock.
 	if unlock, err = r.inst.Lock(); err != nil {
 		r.sockets.Close()
 	}

@@ -115,6 +115,7 @@ type runner struct {
 // Up starts the instance and returns when its nodes are ready. The instance stops when ctx is done. If Up fails, pods
 // that were already running keep running, and everything else is cleaned up.
 func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Options) (*RunningInstance, error) {
+	// Collect garbage less often until Up returns, which speeds up the start.
 	defer heap.RelaxGCForStartup()()
 
 	if err := inst.MakeDirs(); err != nil {
@@ -144,6 +145,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	r.OnClose(unlock)
 	r.Run("log rotation", r.rotateLogs)
 
+	// If the start fails, remove the containers and the network, unless pods from an earlier run still need them.
 	startFailed := false
 	podsWereRunning := containerd.InUse(r.containerdConfig())
 	r.OnClose(func() {
@@ -170,7 +172,9 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		}
 
 		r.sockets.Close()
-		if replaced && ctx.Err() != nil { // interrupted; after a real failure, the CLI restarts the old binary
+		// The user interrupted a replacement, so nothing serves the cluster now. After a real failure this hint is not
+		// needed, because the CLI restarts the old binary.
+		if replaced && ctx.Err() != nil {
 			r.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
 				inst.Name)
 		}
@@ -182,6 +186,7 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	}
 	r.Printf("ready in %s", r.Elapsed())
 
+	// Wait in the background until the instance stops or hands over to a new process.
 	running := &RunningInstance{done: make(chan struct{}), sockets: r.sockets}
 	go func() {
 		defer close(running.done)
@@ -209,6 +214,7 @@ func (r *runner) start() error {
 		return err
 	}
 
+	// The gate holds the connections that clients open to Services through the API server, until the start is done.
 	lan := control.LANDialer{
 		Settings:  r.cfg,
 		Interface: nodes.HostLinkName(r.inst.Name),
@@ -217,6 +223,7 @@ func (r *runner) start() error {
 	}
 	r.gate = publish.NewGate(r.Context(), lan)
 
+	// Run three steps in parallel, and wait for all of them.
 	results := make(chan error, 2)
 	go func() { results <- r.Step("containerd", r.startRuntime) }()
 	go func() {

@@ -36,6 +36,7 @@ func (r *runner) startRuntime() (err error) {
 		return err
 	}
 
+	// containerd pulls the loaded images from a mirror on loopback. Any local user can connect, so it requires a key.
 	mirror, err := r.sockets.Listener("image mirror",
 		func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") })
 	if err != nil {
@@ -50,6 +51,7 @@ func (r *runner) startRuntime() (err error) {
 	authorization := "Bearer " + hex.EncodeToString(key)
 	r.runHTTP("image mirror", mirror, r.images.MirrorHandler(authorization))
 
+	// The CNI plugin passes its requests to this process over a Unix socket.
 	socket, err := r.sockets.Listener("cni", func() (net.Listener, error) { return listenRootOnly(r.inst.CNISocket()) })
 	if err != nil {
 		return err
@@ -100,7 +102,7 @@ func (r *runner) startRegistry(loader *unpack.Loader) error {
 		return err
 	}
 
-	host := ""
+	host := "" // stays empty without a registry
 	if port := r.cfg.RegistryPort; port != 0 {
 		host = fmt.Sprintf("localhost:%d", port)
 		l, err := r.sockets.Listener("registry/"+host,
@@ -115,6 +117,7 @@ func (r *runner) startRegistry(loader *unpack.Loader) error {
 		if err := images.PublishRegistryHost(ctx, client, api.Informers().Core().V1().ConfigMaps(), host); err != nil {
 			r.opt.Log.Warn("development tools do not find the image registry by themselves", "error", err)
 		}
+		// Keep running, because a component that returns early stops the instance.
 		<-ctx.Done()
 		return nil
 	})

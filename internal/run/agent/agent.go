@@ -127,6 +127,7 @@ func (a *agent) start() (err error) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
 
+	// Set up the API client. No Service or Service range may capture the address of a server that it connects to.
 	a.servers.Log = a.Log
 	a.servers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
 	a.servers.OnConnect = func(addr netip.AddrPort) {
@@ -165,7 +166,8 @@ func (a *agent) start() (err error) {
 	}
 
 	components := a.Components
-	// The proxy reads the node's addresses from snapshots. Other components and heartbeats need them up front.
+	// An agent that runs only the proxy reads the node's addresses from snapshots. The other components and the heartbeats
+	// need the addresses at startup, and need to watch all Nodes.
 	needsAddrs := components != Components{Proxy: true} || heartbeatKey != nil
 	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
 	if err := a.startServiceRanges(); err != nil {
@@ -182,6 +184,7 @@ func (a *agent) start() (err error) {
 		})
 	}
 
+	// Watch the cluster, but only after kube-proxy's settings are confirmed, so that no rule uses outdated settings.
 	a.Run("source", func(ctx context.Context) error {
 		if err := a.confirmKubeProxyConfig(ctx); err != nil {
 			return err
@@ -208,6 +211,7 @@ func (a *agent) start() (err error) {
 		a.Run("rights", func(ctx context.Context) error { return a.checkPermissions(ctx, components) })
 	}
 
+	// Take the node over. If another agent serves it, this blocks until the initial sync is complete.
 	a.watchInitialSync()
 	a.reportWaiting()
 	if err := a.acquireNode(); err != nil {
@@ -224,6 +228,8 @@ func (a *agent) start() (err error) {
 		if self, err = a.lookupLocalNode(); err != nil {
 			return err
 		}
+		// Without the node's addresses, run only the components that can do without them, and no heartbeats. watchNodeAddrs
+		// restarts the agent when the addresses appear.
 		if len(self.Addrs) == 0 {
 			fallbackAddrs = fallbackNodeAddrs()
 			a.Components = Components{
@@ -330,6 +336,7 @@ func (a *agent) onIngressPortsChange() {
 		return
 	}
 
+	// Warn only if the proxy has just moved to fallback ports. Zero ports mean that it does not listen.
 	previous := a.ingressPorts.Swap(&ports)
 	unchanged := previous != nil && *previous == ports // only a Gateway's port has changed
 	if ports == (route.Ports{}) || ports == route.DefaultPorts || unchanged {
@@ -373,8 +380,10 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets.WrapListeners(a.limits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
 
+	// Collect garbage more often during startup, when memory use peaks. start can block indefinitely while another agent
+	// serves the node, so a timer restores the normal setting after a minute at the latest.
 	restoreGC := sync.OnceFunc(heap.TightenGCForStartup())
-	defer time.AfterFunc(time.Minute, restoreGC).Stop() // start may block indefinitely while another agent runs
+	defer time.AfterFunc(time.Minute, restoreGC).Stop()
 
 	if err := a.start(); err != nil {
 		restoreGC()
@@ -385,7 +394,8 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	}
 
 	cfg.Log.Info("minato-agent runs", "node", cfg.NodeName, "components", a.Components)
-	// Without a predecessor, do not wait: this agent may never sync, and must be able to hand over to one that can.
+	// An old agent keeps serving until NotifyReady, so let it serve until this one has tried to program the kernel.
+	// Without an old agent, do not wait: this agent may never sync, and must be able to hand over to one that can.
 	if sockets.HasPredecessor() {
 		a.awaitFirstApply(restoreGC)
 	}

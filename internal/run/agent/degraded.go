@@ -32,6 +32,7 @@ const nodeLookupTimeout = 2 * time.Second
 // addresses that are assigned to this machine, and none if the Node is unknown.
 func (a *agent) lookupLocalNode() (model.Node, error) {
 	self := model.Node{Name: a.NodeName}
+	// Before the initial sync, use the previous agent's addresses instead of waiting for the API server.
 	if !a.builder.Current().Complete && a.hasUsableSavedAddrs() {
 		self.Addrs = a.saved.Addrs
 		self.PodCIDRs = a.saved.PodCIDRs
@@ -44,7 +45,8 @@ func (a *agent) lookupLocalNode() (model.Node, error) {
 	a.awaitClusterSynced(ctx)
 	s := a.builder.Current()
 	n := s.NodeByName(a.NodeName)
-	if !s.Complete { // the cluster may just be large
+	// The initial sync of a large cluster takes longer, so read the Node directly.
+	if !s.Complete {
 		ctx, cancel := context.WithTimeout(a.Context(), nodeLookupTimeout)
 		defer cancel()
 		n = kube.GetNode(ctx, a.api.Client, a.NodeName)
@@ -74,14 +76,14 @@ func usableAddrs(addrs []netip.Addr) []netip.Addr {
 }
 
 // fallbackNodeAddrs returns the addresses that the load balancer uses when the machine has none of its Node's
-// addresses. Other agents cannot detect this case, and still expect this agent to announce its share of the load
-// balancer IPs.
+// addresses. The load balancer must still run then, because the other agents expect this one to announce its share of
+// the load balancer IPs.
 func fallbackNodeAddrs() []netip.Addr {
 	return slices.DeleteFunc(networkAddrs(), netip.Addr.IsLoopback)
 }
 
 // watchNodeAddrs warns if the local Node does not exist or its addresses are not assigned to this machine. If
-// needsAddrs is set, it restarts the agent as soon as more addresses are usable than the current ones.
+// needsAddrs is set, it restarts the agent as soon as the machine has more of these addresses than addrsInUse.
 func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse []netip.Addr) error {
 	if needsAddrs && len(addrsInUse) == 0 {
 		a.Log.Warn("the node's addresses are not known yet; dns, ingress and heartbeats wait for them",
@@ -102,11 +104,12 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse 
 			if needsAddrs && len(usable) > len(addrsInUse) {
 				return restartError{}
 			}
-			if !needsAddrs || len(usable) == len(n.Addrs) {
+			if !needsAddrs || len(usable) == len(n.Addrs) { // nothing is missing, so there is nothing more to watch
 				<-ctx.Done()
 				return nil
 			}
 
+			// A new address on an interface does not change the snapshot, so poll instead.
 			problem = fmt.Sprintf("the links of this machine do not have all addresses of its Node, %v", n.Addrs)
 			nextSnapshot = nil
 			recheck = time.After(time.Second)
@@ -168,9 +171,11 @@ func (c Config) checkStateDir() error {
 	}
 	probe.Close()
 	defer os.Remove(probe.Name())
+	// atomicfile.Write may leave its temporary file behind.
 	defer os.Remove(probe.Name() + ".new")
 
-	return atomicfile.Write(probe.Name(), []byte("probe")) // a full disk has room for empty files
+	// Write some data, because even a full disk has room for an empty file.
+	return atomicfile.Write(probe.Name(), []byte("probe"))
 }
 
 // stateFile returns the path of a file in the state directory. It returns "" if the directory is read-only and the file

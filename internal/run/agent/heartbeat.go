@@ -80,7 +80,8 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 
 	// Use Serve, so that heartbeats continue until the next agent on this node sends its own.
 	a.Serve("heartbeats", func(ctx context.Context) error {
-		// Until the sync is complete, the closed port tells other agents that this one cannot announce addresses.
+		// Send no heartbeats until the initial sync is complete. The closed port tells the other agents that this one cannot
+		// announce addresses yet.
 		a.initialSync.awaitComplete(ctx)
 		if err := a.heartbeat.Run(ctx); err != nil {
 			a.Log.Warn("there are no heartbeats", "error", err)
@@ -104,8 +105,8 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 	}
 }
 
-// newMemberLister returns a function that lists the heartbeat members, or nil if there are more than
-// model.MaxHeartbeatNodes. The function runs for every heartbeat, so it caches the list per snapshot.
+// newMemberLister returns a function that lists the heartbeat members. The list is nil if the cluster has more than
+// model.MaxHeartbeatNodes nodes. The function runs for every heartbeat, so it caches the list per snapshot.
 func (a *agent) newMemberLister() func() []heartbeat.Member {
 	type cachedList struct {
 		snapshot *model.Snapshot

@@ -80,9 +80,9 @@ func (s *syncState) awaitComplete(ctx context.Context) {
 	}
 }
 
-// watchInitialSync records a warning Event if the initial sync is stuck, first after a short delay and then once a
-// minute. It stays quiet if the API server is merely unreachable and no old agent awaits replacement, because the
-// client logs that already.
+// watchInitialSync initializes a.initialSync, and records a warning Event at most once a minute while the sync is
+// stuck. An unreachable API server causes no Event unless an old agent awaits replacement, because the client already
+// logs that.
 func (a *agent) watchInitialSync() {
 	s := &a.initialSync
 	s.builder = a.builder
@@ -100,22 +100,23 @@ func (a *agent) watchInitialSync() {
 
 			err := s.checkComplete()
 			switch {
-			case err == nil || ctx.Err() != nil:
+			case err == nil || ctx.Err() != nil: // done, but returning early would stop the agent
 				<-ctx.Done()
 				return nil
 			case s.otherAgentServing.Load() && s.isStuck(wait):
 				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
-			case s.apiErrors.Err() != nil:
+			case s.apiErrors.Err() != nil: // the API server rejects requests
 				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the agent is not ready: "+err.Error())
-			default:
+			default: // the sync is only slow, so check again with a longer wait
 				continue
 			}
-			wait = time.Minute
+			wait = time.Minute // delays the next Event
 		}
 	})
 }
 
-// isStuck reports whether an incomplete sync is more than just slow, given the length of the last wait.
+// isStuck reports whether an incomplete sync is stuck rather than slow: the API server rejects requests, something is
+// still missing from a complete snapshot, or the last wait has reached its maximum of a minute.
 func (s *syncState) isStuck(waited time.Duration) bool {
 	return s.apiErrors.Err() != nil || s.builder.Current().Complete || waited == time.Minute
 }

@@ -29,10 +29,12 @@ func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, 
 // confirmKubeProxyConfig handles a later answer.
 func (a *agent) applyKubeProxyDefaults() {
 	if !a.Components.Proxy {
-		a.kubeProxy.confirmed = true
+		a.kubeProxy.confirmed = true // without the proxy, confirmKubeProxyConfig has nothing to wait for
 		return
 	}
 
+	// Start from the previous agent's copy, and replace it if the API server answers in time. After a restart in the same
+	// process, the configuration may be confirmed already.
 	if !a.kubeProxy.confirmed {
 		text, err := os.ReadFile(a.kubeProxyConfigFile())
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !a.readOnly {
@@ -80,7 +82,9 @@ func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 	return kubeproxy.AddVersionDefaults(text, n.Status.NodeInfo.KubeletVersion), err
 }
 
-// refreshKubeProxyConfig fetches kube-proxy's configuration. If it is missing or invalid, the current one is kept.
+// refreshKubeProxyConfig fetches kube-proxy's configuration. If that is missing, unreadable or invalid, it returns the
+// current configuration as confirmed. After any other error, it returns the current one as it is, so that the caller
+// can retry.
 func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
 	unchanged := kubeProxyConfig{text: a.kubeProxy.text, confirmed: true}
 	text, err := a.readKubeProxyConfig(ctx)
@@ -149,6 +153,7 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 
 	a.initialSync.awaitComplete(ctx) // recording the Event needs the API server
 
+	// Warn once, and only after leftovers were seen twice in a row, because kube-proxy may just be restarting.
 	var suspected, warned bool
 	var wait time.Duration
 	for {
@@ -159,7 +164,7 @@ func (a *agent) watchLeftovers(ctx context.Context) error {
 		}
 
 		wait = shortInterval
-		if kubeproxy.DetectRunning(ctx, netns.NS{}) != "" {
+		if kubeproxy.DetectRunning(ctx, netns.NS{}) != "" { // kube-proxy runs, so its rules are not leftovers
 			suspected, warned = false, false
 			continue
 		}

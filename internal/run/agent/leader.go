@@ -34,7 +34,7 @@ func (a *agent) candidateCount() int {
 		return 0
 	}
 	if s.AgentsKnown() {
-		return 1 // so few that their number does not matter
+		return 1 // only a few agents are candidates then, so their exact number does not matter
 	}
 	return countNodes(s)
 }

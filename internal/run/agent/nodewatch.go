@@ -34,8 +34,8 @@ func newNodeWatchScope(api statuswriter.API, localOnly bool) *nodeWatchScope {
 	return &nodeWatchScope{api: api, allNodesNeeded: make(chan struct{}), localOnly: localOnly}
 }
 
-// canWatchLocalOnly reports whether watching the local Node is still enough, given these Service ranges. Once it has
-// returned false, it always does.
+// canWatchLocalOnly reports whether watching the local Node is still enough, given these Service ranges. It lists all
+// Nodes if a range is new. When the answer changes to false, it closes allNodesNeeded, and the answer stays false.
 func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.Prefix) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,6 +48,7 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 	ctx, cancel := context.WithTimeout(ctx, nodeListTimeout)
 	defer cancel()
 
+	// Watch all Nodes if listing fails, if the cluster is small, or if a range overlaps a node.
 	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool {
 		return rangesOverlapNode(ranges, n)
 	})

@@ -29,12 +29,13 @@ type serviceRanges struct {
 	fromObjects   map[string][]netip.Prefix
 	dialedServers []netip.Addr
 	snapshot      *model.Snapshot // nil until the data plane gets its first snapshot
-	written       bool            // applied was written successfully
+	written       bool            // the last call of writeRanges succeeded
 	applied       []netip.Prefix
 	refused       map[netip.Prefix]bool
 }
 
-// update calls change under the lock, and recomputes the accepted ranges if it returns true or the last write failed.
+// update calls change under the lock; change reports whether it modified the inputs. If it did, or if the last write
+// failed, update checks all candidate ranges again and passes the accepted ones to the data plane.
 func (r *serviceRanges) update(change func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -54,7 +55,7 @@ func (r *serviceRanges) update(change func() bool) {
 				accepted = append(accepted, p)
 				continue
 			}
-			if !r.refused[p] && !refused[p] {
+			if !r.refused[p] && !refused[p] { // warn only when a range is first refused
 				r.warn(fmt.Sprintf("the Service range %s of %s is refused, because it holds %s and would cut it off; "+
 					"correct the range", p, origin, conflict))
 			}
@@ -75,9 +76,10 @@ func (r *serviceRanges) update(change func() bool) {
 	}
 }
 
-// findConflict describes an API server, node, pod range or host address inside p, which must stay reachable. It returns
-// "" if there is none.
+// findConflict describes an API server, node address, pod range or host address that guarding p would cut off. It
+// returns "" if there is none.
 func (r *serviceRanges) findConflict(p netip.Prefix, hostAddrs []netip.Addr) string {
+	// If the agent dials the API through its ClusterIP, that address is no conflict. Check the endpoints behind it.
 	servers := r.dialedServers
 	if api := r.snapshot.Service(model.APIService); api != nil {
 		servers = slices.DeleteFunc(slices.Clone(servers),
@@ -121,8 +123,8 @@ func (r *serviceRanges) setSnapshot(s *model.Snapshot) {
 	})
 }
 
-// overlapsNode reports whether any candidate range overlaps a node's addresses or pod CIDRs. Changes to other nodes
-// need no rescan of the whole cluster.
+// overlapsNode reports whether any candidate range overlaps the addresses or pod CIDRs of n, which may be nil. Only a
+// change to such a node makes it necessary to check the whole cluster again.
 func (r *serviceRanges) overlapsNode(n *model.Node) bool {
 	return n != nil && (rangesOverlapNode(r.fromFlag, n) || rangesOverlapNode(flattenRanges(r.fromObjects), n))
 }
@@ -150,8 +152,10 @@ func networkAddrs() (addrs []netip.Addr) {
 	return addrs
 }
 
-// startServiceRanges starts watching the Service ranges, and removes any range with which a previous agent cut off this
-// node. It runs before the takeover, so an agent without access to nftables fails before replacing another.
+// startServiceRanges starts watching the Service ranges. It first removes from the kernel any range of a previous agent
+// that cuts off this node.
+//
+// It runs before the takeover, so that an agent without access to nftables fails before it replaces a working one.
 func (a *agent) startServiceRanges() error {
 	if !a.Components.Proxy {
 		return nil
@@ -168,6 +172,7 @@ func (a *agent) startServiceRanges() error {
 
 	a.Run("service ranges", func(ctx context.Context) error {
 		kube.WatchServiceCIDRs(ctx, a.api.Client, a.Log, func(objects map[string][]netip.Prefix) {
+			// The result is not needed: the call itself switches to watching all Nodes if the new ranges require it.
 			a.nodeWatch.canWatchLocalOnly(ctx, flattenRanges(objects))
 			r.update(func() bool {
 				r.fromObjects = objects
@@ -180,10 +185,11 @@ func (a *agent) startServiceRanges() error {
 }
 
 // unblockAPIServer makes sure that no Service range blocks traffic to an API server. It is called for every connection,
-// because an old agent that is still running rewrites its ranges within a second.
+// because an old agent that is still running restores a removed range within a second.
 func (a *agent) unblockAPIServer(server netip.Addr) {
 	r := &a.ranges
-	if r.writeRanges == nil || a.Context().Err() != nil { // the data plane may belong to the next agent by now
+	// Do nothing without the proxy component, or during shutdown, when the next agent may own the data plane.
+	if r.writeRanges == nil || a.Context().Err() != nil {
 		return
 	}
 

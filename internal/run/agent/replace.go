@@ -42,11 +42,12 @@ func Run(ctx context.Context, cfg Config) error {
 	return err
 }
 
-// runOrStandBy runs the agent whenever no newer one runs on the node.
+// runOrStandBy runs the agent, and runs it again after a restartError. When a newer agent takes over the node, it
+// stands by until that agent exits.
 func (c Config) runOrStandBy(ctx context.Context) error {
 	for {
 		replaced, err := run(ctx, c)
-		c.kubeProxy = kubeProxyConfig{}
+		c.kubeProxy = kubeProxyConfig{} // the next run reads it again, unless the restart provides it
 		var restart restartError
 		if errors.As(err, &restart) && ctx.Err() == nil {
 			c.restarted = true
@@ -64,6 +65,8 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 
 		c.Log.Info("another agent has taken over this node; standing by")
 		c.control.SetProcess(podcontrol.Process{Components: c.Components.enabledNames(), Standby: true})
+
+		// The node lock becomes free when the other agent exits. The next run takes the lock itself.
 		unlock, err := c.waitForNodeLock(ctx, func() error { return nil })
 		if err != nil {
 			return err
@@ -75,17 +78,20 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 }
 
 // acquireNode takes the node lock and holds it until the agent stops. If another agent holds the lock, acquireNode
-// first takes over its sockets. That cannot be undone without downtime, so it waits for the initial sync to complete.
+// first takes over its sockets. A takeover cannot be undone without downtime, so it happens only after the
+// initial sync.
 func (a *agent) acquireNode() error {
 	ctx := a.Context()
 	unlock, err := a.waitForNodeLock(ctx, func() error {
 		a.initialSync.otherAgentServing.Store(true)
+		// Do nothing if the sockets are already inherited, or if this agent is not ready to serve.
 		if a.sockets.HasPredecessor() || a.initialSync.checkComplete() != nil {
 			return nil
 		}
 
 		err := a.sockets.Inherit(ctx, a.handoverSocket())
-		if err == nil || errors.Is(err, handover.ErrNoPredecessor) { // the other agent is starting or about to exit
+		// ErrNoPredecessor means that the other agent is starting or about to exit, so try again later.
+		if err == nil || errors.Is(err, handover.ErrNoPredecessor) {
 			return nil
 		}
 		return cmp.Or(context.Cause(ctx), err)
@@ -97,8 +103,8 @@ func (a *agent) acquireNode() error {
 	return err
 }
 
-// waitForNodeLock blocks until it holds the node lock. Whenever the lock is taken, it calls takeOver, which may cause
-// the other agent to release it.
+// waitForNodeLock blocks until it holds the node lock. Each time it finds that another agent holds the lock, it calls
+// takeOver, which may make that agent release it.
 func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unlock func(), err error) {
 	for {
 		if unlock, err = c.tryNodeLock(takeOver); err != nil || unlock != nil {

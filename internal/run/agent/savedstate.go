@@ -35,7 +35,8 @@ func (a *agent) loadSavedState() {
 	if a.saved, err = readSavedState(a.savedStateFile()); err != nil && !a.readOnly {
 		a.Log.Warn("cannot read what the last agent knew; waiting for the API", "error", err)
 	}
-	if a.readOnly && a.restarted { // the file may have the old addresses
+	// The previous run could not update the file, so its addresses may be the outdated ones that caused the restart.
+	if a.readOnly && a.restarted {
 		a.saved.Addrs, a.saved.PodCIDRs = nil, nil
 	}
 	if len(a.saved.Servers) > 0 {
@@ -86,7 +87,9 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 			if nodeAddrsChanged(self.Addrs, latest.Addrs) {
 				err := fmt.Errorf("the addresses of node %s have changed from %v to %v",
 					self.Name, self.Addrs, latest.Addrs)
-				if a.readOnly { // a new process would read the old addresses and exit too
+				// The file could not be updated, so a new process would read the old addresses and exit again. Restart within this
+				// process instead.
+				if a.readOnly {
 					a.Log.Warn("restarting", "error", err)
 					return restartError{}
 				}

@@ -52,6 +52,7 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 
 	l.SetUnlinkOnClose(false) // by then, the file may belong to the next agent
 	context.AfterFunc(ctx, func() { l.Close() })
+	// Just close each connection, because CheckStarted needs only the listener's PID.
 	for ctx.Err() == nil {
 		if conn, err := l.Accept(); err == nil {
 			conn.Close()
@@ -105,6 +106,7 @@ func checkListenerInContainer(socket string) error {
 	if err := errors.Join(err, sockoptErr); err != nil {
 		return fmt.Errorf("find the agent of this node: %w", err)
 	}
+	// The kernel reports PID 0 for a process outside this container's PID namespace.
 	if peer.Pid == 0 {
 		return errors.New("the agent of another container serves this node; this container's log says why")
 	}

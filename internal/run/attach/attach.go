@@ -52,6 +52,7 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 		name = r.IfName // with hostNetwork, CNI still requires an interface for the addresses
 	}
 
+	// The result has one interface, to which all addresses belong. Each gateway also becomes a default route.
 	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: attached.MAC, Sandbox: r.Netns}}}
 	interfaceIndex := 0
 	for i, addr := range attached.Addrs {
@@ -95,6 +96,8 @@ func (a Attacher) portOwner(p nodes.PortMapping) string {
 		}
 	}
 
+	// With --host, the API server also listens on the node's address and on loopback, so wildcard and loopback hostIPs
+	// conflict too.
 	allAddrs := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr.IsLoopback()
 	coversAPIAddr := p.HostAddr == a.APIAddr.Addr() || (a.HostIsNode && allAddrs)
 	switch {

@@ -170,6 +170,7 @@ func Read(r io.Reader) (header Header, objects iter.Seq2[store.Object, error], e
 func decodeObjects(dec *json.Decoder) iter.Seq2[store.Object, error] {
 	return func(yield func(store.Object, error) bool) {
 		for n := 0; ; n++ {
+			// A line is either an object or the trailer, so decode it as both.
 			var line struct {
 				store.Object
 				trailer
@@ -183,10 +184,10 @@ func decodeObjects(dec *json.Decoder) iter.Seq2[store.Object, error] {
 			case line.End && line.Objects != n:
 				yield(store.Object{}, fmt.Errorf("%w: it has %d of %d objects", ErrInvalid, n, line.Objects))
 				return
-			case line.End:
+			case line.End: // reading on must give io.EOF, which also makes gzip verify its checksum
 				if _, err := dec.Token(); err == nil {
 					yield(store.Object{}, fmt.Errorf("%w: more data follows its end", ErrInvalid))
-				} else if !errors.Is(err, io.EOF) { // the checksum comes last
+				} else if !errors.Is(err, io.EOF) {
 					yield(store.Object{}, fmt.Errorf("%w: the end is damaged: %w", ErrInvalid, err))
 				}
 				return
@@ -223,6 +224,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	}
 	defer unlock()
 
+	// Unpack into a staging directory first, so that a damaged backup leaves the old state intact.
 	staging := instance.Instance{Name: inst.Name, StateDir: filepath.Join(inst.StateDir, "restoring"), RunDir: inst.RunDir}
 	if err := os.RemoveAll(staging.StateDir); err != nil {
 		return header, fmt.Errorf("remove the files of an earlier restore: %w", err)
@@ -239,6 +241,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 		return header, err
 	}
 
+	// Move the restored state into place. Everything else in the state directory, such as images, stays.
 	replacedPaths := []string{"etcd", "pki", "ingress-default.pem", "instance.json"}
 	for _, n := range header.Config.Nodes {
 		replacedPaths = append(replacedPaths, filepath.Join("nodes", n.Name, "manifests"))
@@ -250,6 +253,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 		}
 	}
 
+	// A backup has no volume data, so create the missing volumes as empty directories.
 	header.EmptyVolumes, err = localpv.Dir(inst.VolumesDir()).CreateMissing(header.Volumes)
 	return header, errors.Join(err, atomicfile.SyncFilesystem(inst.StateDir))
 }
@@ -283,8 +287,8 @@ func populateStateDir(
 	return store.Restore(ctx, client, objects)
 }
 
-// replacePath moves the file or directory from to the path to, replacing what is there. If from does not exist, it only
-// removes to.
+// replacePath moves a file or directory from one path to another, replacing what is there. If the source does not
+// exist, it only removes the destination.
 func replacePath(from, to string) error {
 	if _, err := os.Stat(from); errors.Is(err, os.ErrNotExist) {
 		return os.RemoveAll(to)

@@ -13,15 +13,18 @@ import (
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// DelegateCgroup enables cgroup v2 controllers for pods inside a container. Only the host's root cgroup may both
-// contain processes and delegate controllers, so it moves the container's processes into a child cgroup. `docker exec`
-// then joins the cgroup of PID 1. On the host or with cgroup v1, it does nothing.
+// DelegateCgroup enables cgroup v2 controllers for pods inside a container. On the host or with cgroup v1, it does
+// nothing.
+//
+// A cgroup other than the host's root cannot both contain processes and delegate controllers. DelegateCgroup therefore
+// moves the container's processes into a child cgroup. Later, `docker exec` joins that cgroup, because PID 1 is in it.
 func DelegateCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); errors.Is(err, fs.ErrNotExist) {
 		return nil // cgroup v1, or the host's root cgroup
 	}
 
-	const attempts = 100 // a process that starts meanwhile lands in the root cgroup again
+	// Retry on EBUSY, which means that the cgroup still has a process, for example one that has just started.
+	const attempts = 100
 	var err error
 	for range attempts {
 		err = enableSubtreeControllers()
@@ -50,7 +53,8 @@ func enableSubtreeControllers() error {
 
 	leaf := filepath.Join(cgroupRoot, "init")
 	for pid := range strings.FieldsSeq(string(pids)) {
-		if pid == "0" { // in another PID namespace; writing 0 would move this process instead
+		// A process of another PID namespace is listed as 0. Writing 0 would move this process instead.
+		if pid == "0" {
 			continue
 		}
 		if err := os.MkdirAll(leaf, 0o755); err != nil {

@@ -17,9 +17,9 @@ import (
 // no fallback, because their gateway is only a namespace of the engine.
 func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	names := []string{"host.docker.internal."}
-	if fileExists("/run/.containerenv") {
+	if fileExists("/run/.containerenv") { // Podman
 		names = slices.Insert(names, 0, "host.containers.internal.")
-	} else if !fileExists("/.dockerenv") {
+	} else if !fileExists("/.dockerenv") { // not Docker either
 		return nil, false
 	}
 
@@ -33,6 +33,7 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 		}
 	}
 
+	// Fall back to the IPv4 and IPv6 gateways, unless the engine is rootless, which shows as a partial UID map.
 	if len(addrs) == 0 && !idmap.Read(idmap.UIDMapFile).IsPartial() {
 		_, gateway4 := netns.NS{}.Uplink(false)
 		_, gateway6 := netns.NS{}.Uplink(true)

@@ -29,8 +29,8 @@ const imageVariable = "MINATO_IMAGE"
 // InMinatoImage reports whether the process runs in minato's own container image.
 func InMinatoImage() bool { return os.Getenv(imageVariable) != "" }
 
-// IsMainProcess reports whether the container exits when this process does. In minato's image, that includes a child of
-// the init from `docker run --init`, but not a child of a shell.
+// IsMainProcess reports whether the container exits when this process does. That is true for PID 1. In minato's image
+// it is also true for the child of the init that `docker run --init` adds, but not for the child of a shell.
 func IsMainProcess() bool {
 	if os.Getppid() != 1 || !InMinatoImage() {
 		return os.Getpid() == 1
@@ -43,11 +43,11 @@ func IsMainProcess() bool {
 const handoverTimeout = time.Second
 
 // RunInit acts as the container's init. It runs this binary as a child with args, and returns an exit code once no
-// process holds the instance. It reaps containerd's orphans, which the child cannot do without stealing the exit status
-// of its own subprocesses.
+// process holds the instance lock. It also reaps containerd's orphans. The child cannot do that, because it would steal
+// the exit status of its own subprocesses.
 //
-// SIGTERM and SIGINT shut the instance down, since its pods would be killed with the container. ctx is canceled by a
-// signal that arrived before the call.
+// SIGTERM and SIGINT shut the instance down, since its pods would be killed with the container. If ctx is already
+// canceled by an earlier signal, RunInit starts no child.
 func RunInit(ctx context.Context, inst instance.Instance, args []string) (code int, err error) {
 	if err := imitateBoot(inst); err != nil {
 		return 0, err
@@ -71,14 +71,15 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		return 0, nil
 	}
 
+	// Without the variable, the child does not consider itself the main process; see IsMainProcess.
 	os.Unsetenv(imageVariable)
 	program, err := os.Executable()
 	if err != nil {
 		return 0, fmt.Errorf("find this program: %w", err)
 	}
 
-	// Give the child its own session, so that Ctrl-C reaches it only through this process. A second signal would make it
-	// skip its cleanup.
+	// Give the child its own session, so that Ctrl-C reaches it only through this process. Otherwise it would get the
+	// signal twice, and a second signal makes it skip its cleanup.
 	sup := supervisor{inst: inst}
 	sup.holderPID, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
 		Env:   os.Environ(),
@@ -94,7 +95,7 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	for sup.update() {
 		select {
 		case <-stopSignals:
-			sup.update()
+			sup.update()           // the lock may have a new holder
 			sup.signaledPIDs = nil // forward a second signal too, which skips the cleanup
 			sup.stop()
 		case <-childExits:
@@ -146,6 +147,7 @@ func (s *supervisor) reapChildren() {
 func (s *supervisor) update() bool {
 	s.reapChildren()
 
+	// Another process has taken the lock, such as `minato up --replace` or `minato down`.
 	if holder, err := s.inst.LockHolder(); err == nil && holder != s.holderPID && isAlive(holder) {
 		// Exit codes are available only for children. If another `minato up` exits without being stopped, assume that it
 		// failed. Assume that `minato down` succeeds.
@@ -155,11 +157,12 @@ func (s *supervisor) update() bool {
 			s.exitCode = 1
 		}
 		s.holderPID = holder
-		if len(s.signaledPIDs) > 0 {
+		if len(s.signaledPIDs) > 0 { // a stop was requested earlier, and applies to the new holder too
 			s.stop()
 		}
 	}
 
+	// Keep running for handoverTimeout after the last process has gone, in case a successor takes the lock.
 	switch {
 	case s.childPID != 0 || isAlive(s.holderPID):
 		s.noHolderSince = time.Time{}

@@ -55,6 +55,7 @@ func (c control) handleCheck(ctx context.Context, q controlsocket.Query, w io.Wr
 	if err != nil {
 		return 0, err
 	}
+	// Leave out the findings that users have silenced with an annotation.
 	r.IgnoreAnnotated(kube.NewAnnotationLookup(ctx, c.Pods(ctx).Client, q.Namespace, model.IgnoreAnnotation))
 	if q.Output != controlsocket.OutputText {
 		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
@@ -92,7 +93,8 @@ func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain
 	world.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil),
 		thirdparty.Services{Snapshot: world.Snapshot})
 	world.FormerNetworks = settings.Nodes[0].PreviousAddrs
-	if node.View.IsFrozen() { // no node knows the newest snapshot
+	// ReachableNode returns a frozen node only if all are frozen. Its snapshot is outdated then.
+	if node.View.IsFrozen() {
 		world.Snapshot = c.Source.Current()
 	}
 

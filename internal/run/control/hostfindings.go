@@ -17,12 +17,14 @@ func (c control) applyHostFindings(r *explain.Result) {
 
 	path := c.trafficPath(r)
 	for _, f := range c.Network.Findings() {
+		// BlockedPaths is a bit mask of paths. Only the first problem that blocks this path is applied.
 		if !f.Broken || f.BlockedPaths&path == 0 {
 			continue
 		}
 
 		r.Drop(model.HostBlocks, "%s", f.Text)
 		r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
+		// The drop is certain, so clear any earlier doubts.
 		r.Doubt = ""
 		r.Unknown = model.Finding{}
 		r.Finalize()
@@ -38,6 +40,7 @@ func (c control) applyHostFindings(r *explain.Result) {
 // trafficPath returns the path through the host that a connection takes, or 0 if it stays among the nodes.
 func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	settings := c.Settings
+	// Use the address after DNAT. The first backend stands for all of them.
 	to := r.Addr.Addr()
 	port := r.Addr.Port()
 	if len(r.Backends) > 0 {
@@ -53,6 +56,8 @@ func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	case r.From.Kind == "lan":
 		return nodes.HostToNodes
 	case settings.HostIsNode && r.From.Kind == "node", !to.IsValid():
+		// The host itself is the client, or there is no destination address.
+	// In the remaining cases, the client is a pod or a virtual node.
 	case settings.HostIsNode && model.PrefixesContain(settings.PodCIDRs(), to):
 		return nodes.PodsToPods
 	case settings.HostIsNode && slices.Contains(settings.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:

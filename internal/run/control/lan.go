@@ -145,7 +145,9 @@ func (v lanView) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
 // chooseAddr returns the load balancer address of a Service port, falling back to a NodePort. If node is set, only that
 // node's NodePort is considered. Addresses held by another Service are already missing from svc.Frontends.
 func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
-	hasSourceRanges := len(svc.SourceRanges) > 0 // NodePorts would bypass the ranges
+	// Keep only the usable frontends. A NodePort would bypass loadBalancerSourceRanges, and a load balancer address does
+	// not lead to a specific node.
+	hasSourceRanges := len(svc.SourceRanges) > 0
 	frontends := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
 		usable := (f.Kind == model.NodePort && !hasSourceRanges) || (node == "" && v.isAllocated(svc, f))
 		return !usable
@@ -159,6 +161,7 @@ func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none
 	switch {
 	case p.Protocol == model.SCTP:
 		return none, errors.New("only TCP and UDP can be forwarded, not SCTP")
+	// The connection comes from the host, so the source ranges must admit one of the host's addresses.
 	case addr.IsValid() && len(allowedRanges) > 0 && !slices.ContainsFunc(v.settings.HostAddrs(), isAllowed):
 		return none, fmt.Errorf("the loadBalancerSourceRanges of Service %s exclude %v, from where the connection would "+
 			"come; add a range for it", svc.Name, v.settings.HostAddrs())
@@ -193,8 +196,8 @@ func (v lanView) isAllocated(svc *model.Service, f model.Frontend) bool {
 	return !lb.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
 }
 
-// nodePortNodes returns the nodes on which the NodePort leads to svc. On other nodes, the port could reach a local
-// process or the Service that had the port before.
+// nodePortNodes returns the nodes that have received the NodePort of svc, limited to onlyNode if that is set. On other
+// nodes, the port could reach a local process or the Service that had the port before.
 func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string) (nodes []*model.Node) {
 	isNodePort := func(f model.Frontend) bool {
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
@@ -210,6 +213,7 @@ func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string
 			continue
 		}
 
+		// Return a copy with the configured addresses at which the NodePort works. A partitioned node is not ready.
 		node := *apiNode
 		node.Ready = apiNode.Ready && !n.partitioned
 		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {

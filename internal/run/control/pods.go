@@ -35,7 +35,7 @@ func (c control) newSocketLister(ctx context.Context) func(*model.Pod) ([]model.
 		defer cancel()
 
 		network, err := c.podNetworkOf(ctx, p)
-		timeoutErr = ctx.Err()
+		timeoutErr = ctx.Err() // nil unless containerd took too long or the request was canceled
 		if err != nil {
 			return nil, err
 		}

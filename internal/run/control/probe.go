@@ -27,6 +27,8 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 		return 0, err
 	}
 
+	// Without --from, the client is an imaginary pod, but a probe needs a real one. Explain again for that pod, because
+	// its node and labels may change the result.
 	if result.From.Assumed {
 		if pod := c.pickClientPod(ctx, result); pod != "" { // a real pod's node and labels may change the result
 			notify("using pod " + pod + " as the client (change with --from)")
@@ -37,6 +39,7 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 		}
 	}
 
+	// Both branches record their outcome in result, so it is printed even after an error.
 	prober, err := c.newProber(ctx, result.From)
 	prober.Notify = notify
 	if err != nil {
@@ -90,9 +93,9 @@ func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.
 	}
 
 	switch {
-	case from.Assumed:
+	case from.Assumed: // handleProbe has found no real pod to replace the imaginary client
 		return prober, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
-	case strings.Contains(from.Name, "/"):
+	case strings.Contains(from.Name, "/"): // a pod, as NAMESPACE/NAME
 		network, err := c.podNetworkByName(ctx, from.Name)
 		if err != nil {
 			return prober, err

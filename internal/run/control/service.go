@@ -91,8 +91,8 @@ func externalFrontend(svc *model.Service, p model.Port, frontends []model.Fronte
 	return best, netip.AddrPortFrom(n.Addr(best.Addr.Addr().Is6()), best.Addr.Port())
 }
 
-// servingNode returns the first ready node that forwards external traffic for a NodePort; with traffic policy Local,
-// not all nodes do. It falls back to the first node that has the NodePort, or nil.
+// servingNode returns the first ready node that forwards external traffic for a NodePort. With traffic policy Local,
+// only nodes with an endpoint do. If there is none, it returns the first node that has the NodePort, or nil.
 func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Frontend) *model.Node {
 	var first *model.Node
 	for n := range nodes {

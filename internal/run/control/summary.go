@@ -34,7 +34,8 @@ func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 			okCount++
 		case c.Error != "":
 			summary.Problems.Add(c.Node, c.Component+": "+fault)
-		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "): // otherwise already reported as a node condition
+		// Skip a frozen component if its node already has a line in s.conditions, which explains the lag.
+		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "):
 			summary.Problems.Add(c.Node, c.Component+" is "+fault)
 		}
 		if c.Note != "" {

@@ -18,8 +18,8 @@ type condition string
 
 const (
 	conditionRunning condition = ""
-	conditionStopped condition = "stopped" // its pods and addresses were withdrawn, then its link went down
-	conditionKilled  condition = "killed"  // its link went down
+	conditionStopped condition = "stopped" // taken offline gracefully, after traffic has moved to other nodes
+	conditionKilled  condition = "killed"  // taken offline without warning, as in a crash
 	conditionPaused  condition = "paused"  // its agent applies no changes and sends nothing to other nodes
 )
 
@@ -73,7 +73,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	case from != conditionRunning && to != conditionRunning:
 		return "", fmt.Errorf("node %s is already %s; bring it back first with `minato node start %s`", name, string(from),
 			name)
-	case !f.cfg.WitnessAddr.IsValid() && !to.isLinkUp():
+	case !f.cfg.WitnessAddr.IsValid() && !to.isLinkUp(): // with --host, the node's link cannot be taken down
 		return "", fmt.Errorf("node %s is this machine itself; stop the cluster with `minato down` instead", name)
 	}
 
@@ -125,8 +125,10 @@ func (f *Fleet) applyCondition(ctx context.Context, n *Node, c condition) error 
 	return nil
 }
 
-// stopNode stops a node gracefully: all nodes withdraw its endpoints and addresses before its link goes down.
+// stopNode stops a node gracefully: it moves traffic to other nodes, lets open connections continue for grace, and then
+// takes the node's link down. If a step fails, the node goes back into service.
 func (f *Fleet) stopNode(ctx context.Context, n *Node, grace time.Duration) error {
+	// Report the node and its pods as not ready, and wait until every node has applied that.
 	n.Kubelet.SetShuttingDown(true)
 	s, err := f.awaitSnapshot(ctx, "its pods are still endpoints", func(s *model.Snapshot) bool {
 		return !mayReceiveTraffic(s, n.Name)
@@ -135,7 +137,7 @@ func (f *Fleet) stopNode(ctx context.Context, n *Node, grace time.Duration) erro
 		err = f.awaitRevision(ctx, s)
 	}
 	if err == nil {
-		n.Services.SetLeaving(true)
+		n.Services.SetLeaving(true) // withdraws the node's BGP routes
 		err = wake.Sleep(ctx, grace)
 	}
 

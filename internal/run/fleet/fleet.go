@@ -65,7 +65,7 @@ type Node struct {
 	mu       sync.Mutex // guards the fields below
 	cond     condition
 	hostLost bool // no heartbeats come from the host
-	resuming bool // the agent was paused, and has had no membership update since
+	resuming bool // the agent's pause has ended, but its view stays frozen until heartbeats report the live nodes
 }
 
 // New creates a Fleet without starting it.
@@ -119,6 +119,7 @@ func (f *Fleet) Start(run node.StartFunc) {
 		}
 	}
 
+	// The host sends heartbeats too, so that each node can tell whether it still reaches the API server.
 	if f.cfg.WitnessAddr.IsValid() {
 		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{
 			Self:    f.witnessMember(),

@@ -27,6 +27,7 @@ var ErrNotReady = fmt.Errorf("not ready after %v", readyTimeout)
 // AwaitReady waits until every running node is Ready and its components have applied a revision. A persistent component
 // error is printed but not returned, because other Services still work.
 func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
+	// Print the progress periodically, until this function returns.
 	reporting, stop := context.WithCancel(ctx)
 	reported := make(chan struct{})
 	go func() {
@@ -43,6 +44,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	waitCtx, cancel := busy.WithTimeout(ctx, readyTimeout, os.Getpid())
 	defer cancel()
 
+	// Wait until the kubelets have registered. Until then, a Node's status may be left from a previous run.
 	for _, n := range f.Nodes {
 		if n.currentCondition() != conditionRunning {
 			continue
@@ -50,7 +52,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 		select {
 		case <-waitCtx.Done():
 			return f.notReadyError(waitCtx)
-		case <-n.Kubelet.Registered(): // until then, the Node's status may be from a previous run
+		case <-n.Kubelet.Registered():
 		}
 	}
 
@@ -61,7 +63,9 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 		return f.notReadyError(waitCtx)
 	}
 
-	_ = f.AwaitApplied(waitCtx) // a component without a result is reported below
+	// Wait for a first result from each component, and then give errors some time to clear. If the first wait times out,
+	// the second one reports the components without a result.
+	_ = f.AwaitApplied(waitCtx)
 	waitCtx, cancel = context.WithTimeout(ctx, errorTimeout)
 	defer cancel()
 
@@ -102,7 +106,7 @@ func (f *Fleet) describePending() string {
 	pending := f.describeUnreadyNodes()
 	for _, e := range f.cfg.Board.Entries() {
 		switch {
-		case e.Node == "" || f.IsFrozen(e.Node):
+		case e.Node == "" || f.IsFrozen(e.Node): // AwaitReady ignores cluster-wide components and frozen nodes
 		case e.Error != "":
 			pending = append(pending, fmt.Sprintf("%s of node %s: %s", e.Component, e.Node, e.Error))
 		case e.Applied == 0:

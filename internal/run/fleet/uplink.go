@@ -32,12 +32,12 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 		restored := u.restored
 		u.mu.Unlock()
 
-		if restored == nil {
+		if restored == nil { // the node is not partitioned
 			c, err := u.connectWhileUp(ctx, linkCtx)
 			if linkCtx.Err() == nil || ctx.Err() != nil {
 				return c, err
 			}
-			continue
+			continue // a partition began during the dial, so wait for its end
 		}
 
 		select {
@@ -62,6 +62,7 @@ func (u *uplink) connectWhileUp(ctx, linkCtx context.Context) (net.Conn, error) 
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
+	// If a partition has just begun, setPartitioned could not close this connection, because it is not tracked yet.
 	if linkCtx.Err() != nil {
 		c.Close()
 		return nil, linkCtx.Err()

@@ -62,7 +62,8 @@ func (c Config) Complete(numNodes int) (Config, error) {
 	return c, c.checkNodes()
 }
 
-// assignNodeAddrs gives every node one address of each family, in the order of the families.
+// assignNodeAddrs gives every node one address of each family, in the order of the families. It keeps the addresses
+// that a node already has, and fills the gaps with the lowest free ones.
 func (c *Config) assignNodeAddrs() error {
 	requested := make([][]netip.Addr, len(c.Nodes))
 	for i := range c.Nodes {
@@ -78,6 +79,7 @@ func (c *Config) assignNodeAddrs() error {
 
 		nextAddr := f.firstNodeAddr()
 		for i := range c.Nodes {
+			// Use the node's own address of this family if it has one, and cross that address off its list.
 			match := slices.IndexFunc(requested[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
 			if match >= 0 {
 				c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, requested[i][match])
@@ -93,6 +95,7 @@ func (c *Config) assignNodeAddrs() error {
 		}
 	}
 
+	// An address that is left over is a second one of its family, or belongs to a family that the instance lacks.
 	for i, n := range c.Nodes {
 		if len(requested[i]) > 0 {
 			return fmt.Errorf(
@@ -165,8 +168,8 @@ func isValidNodeName(s string) bool {
 	return s != "lan" // the bridge's namespace has this name
 }
 
-// CheckLoadBalancer verifies that the load balancer ranges lie in the node network, do not overlap, and contain no
-// address of the host, a node or one of routers.
+// CheckLoadBalancer verifies that the load balancer ranges lie in the node network and do not overlap. They must not
+// contain the address of the host, a node or a router.
 func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 	type addrOwner struct {
 		addr netip.Addr

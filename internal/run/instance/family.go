@@ -62,7 +62,8 @@ func ParseFamilies(s string) ([]Family, error) {
 	return nil, errors.New("must be ipv4, ipv6 or dual")
 }
 
-// SetRanges sets the ranges from a flag, at most one for each family. A family without a new range keeps its old one.
+// SetRanges stores the ranges of a flag in families; field selects the range that the flag sets. The flag may give one
+// range for each family. A family without a new range keeps its old one.
 func SetRanges(families []Family, flag string, given []netip.Prefix, field func(*Family) *netip.Prefix) error {
 	isFamilySet := map[bool]bool{}
 	for _, p := range given {
@@ -131,6 +132,7 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 		}
 	}
 
+	// Count the per-node ranges in the pod range, up to 2^16. NodePodCIDR skips the first one unless it is the only one.
 	capacity := 1 << min(limits.nodePods-f.PodCIDR.Bits(), 16)
 	if (nodeCount >= capacity && f.PodCIDR.Bits() < limits.nodePods) || nodeCount > capacity {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,
@@ -150,7 +152,8 @@ func (f Family) firstNodeAddr() netip.Addr {
 	return offsetAddr(f.NodeCIDR.Addr(), 11, 0)
 }
 
-// NodePodCIDR returns the i-th pod range for a node, counted from 0.
+// NodePodCIDR returns the i-th pod range for a node, counted from 0. It skips the first subnet of PodCIDR, unless that
+// is the only one.
 func (f Family) NodePodCIDR(i int) netip.Prefix {
 	bits := f.prefixLimits().nodePods
 	if f.PodCIDR.Bits() == bits {
@@ -183,7 +186,7 @@ func (f Family) LoadBalancerRange() (first, last netip.Addr) {
 	return offsetAddr(f.NodeCIDR.Addr(), from, 0), offsetAddr(f.NodeCIDR.Addr(), to, 0)
 }
 
-// offsetAddr returns a + n<<shift. shift must be a multiple of 8.
+// offsetAddr returns a + n<<shift, adding byte by byte with carry. shift must be a multiple of 8.
 func offsetAddr(a netip.Addr, n, shift int) netip.Addr {
 	b := a.AsSlice()
 	for i := len(b) - 1 - shift/8; i >= 0 && n > 0; i-- {

@@ -144,6 +144,7 @@ func (i Instance) MakeDirs() error {
 		return fmt.Errorf("make the state folder: %w", err)
 	}
 
+	// A directory without minato's marker file may be used only if it is empty.
 	if _, err := os.Stat(i.statePath(markerFile)); errors.Is(err, fs.ErrNotExist) {
 		entries, err := os.ReadDir(i.StateDir)
 		if err != nil {
@@ -169,8 +170,8 @@ func (i Instance) MakeDirs() error {
 	return nil
 }
 
-// CheckStateDir fails if the instance's process or pods are running with a different state directory. podsRun may be
-// nil.
+// CheckStateDir fails if the instance's process or pods are running with a different state directory. podsRun reports
+// whether the named instance has running pods; if it is nil, only the process is checked.
 func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
 	path, same := i.lastStateDir(i.StateDir)
 	if path == "" || same {
@@ -223,6 +224,7 @@ func (i Instance) HandoverSocket() string { return i.runPath("handover.sock") }
 // RemoveStateDir deletes the state directory, except for the paths in keep. It refuses a directory without minato's
 // marker file.
 func (i Instance) RemoveStateDir(keep ...string) error {
+	// Without the marker, the directory is either gone already or not minato's.
 	if _, err := os.Stat(i.statePath(markerFile)); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("look into the state folder: %w", err)
@@ -233,7 +235,8 @@ func (i Instance) RemoveStateDir(keep ...string) error {
 		return fmt.Errorf("%s is not marked as minato's; remove it yourself if nobody needs it", i.StateDir)
 	}
 
-	// Remove the marker last, so that an interrupted removal can be retried and the directory stays locked.
+	// Remove the marker last, so that an interrupted removal can be retried. The marker also carries the lock of the state
+	// directory.
 	err := removeExcept(i.StateDir, append(keep, i.statePath(markerFile)))
 	if err == nil && len(keep) == 0 {
 		err = os.RemoveAll(i.StateDir)

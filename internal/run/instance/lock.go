@@ -39,6 +39,7 @@ func (i Instance) Lock() (unlock func(), err error) {
 		return nil, err
 	}
 
+	// Record this process's PID for LockHolder.
 	if err = f.Truncate(0); err == nil {
 		_, err = f.WriteString(strconv.Itoa(os.Getpid()))
 	}
@@ -55,13 +56,13 @@ func (i Instance) Lock() (unlock func(), err error) {
 	return func() { state.Close(); f.Close() }, nil
 }
 
-// lockStateDir prevents two containers from sharing a state directory. The main lock cannot, because each container has
-// its own run directory. It returns nil if the state directory does not exist yet.
+// lockStateDir prevents two containers from sharing a state directory. The main lock cannot do that, because it is in
+// the run directory, of which each container has its own. The file is nil if the state directory does not exist yet.
 func (i Instance) lockStateDir() (*os.File, error) {
 	// Retry, because a forked child of the previous holder keeps its locks until it calls exec.
 	const attempts, pause = 50, 20 * time.Millisecond
 	for attempt := range attempts {
-		// Lock the marker file, because other users can open the directory itself.
+		// Lock the marker file, not the directory, which other users could open and lock too.
 		f, err := lockfile.LockExisting(i.statePath(markerFile))
 		if errors.Is(err, fs.ErrNotExist) && attempt == 0 {
 			return nil, nil

@@ -34,6 +34,7 @@ func (c Config) MinStateVersion() int {
 
 // editNodes returns c with edit applied to a copy of its nodes. Every remaining node keeps its pod range.
 func (c Config) editNodes(edit func([]Node) []Node) Config {
+	// Make each index explicit, because the edit may shift the positions.
 	nodes := slices.Clone(c.Nodes)
 	for i := range nodes {
 		nodes[i].PodRangeIndex = c.podRangeIndex(i)
@@ -42,6 +43,7 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 	c.Nodes = edit(nodes)
 	c.NodesChanged = true
 
+	// Clear the indexes that match the position, so that older releases can read the state; see MinStateVersion.
 	for i := range c.Nodes {
 		if c.Nodes[i].PodRangeIndex == i+1 {
 			c.Nodes[i].PodRangeIndex = 0
@@ -68,6 +70,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 		}
 	}
 
+	// The nodes are sorted by pod range, so the first gap is the first free range. A node inserted there gets it.
 	freeIndex := 0
 	for freeIndex < len(c.Nodes) && c.podRangeIndex(freeIndex) == freeIndex+1 {
 		freeIndex++
@@ -79,6 +82,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 		return c, n, err
 	}
 
+	// Complete has assigned the addresses. Reject the network and broadcast addresses, and load balancer addresses.
 	added = c.Nodes[freeIndex]
 	for i, a := range added.Addrs {
 		network := c.Families[i].NodeCIDR

@@ -119,6 +119,7 @@ func (p *Process) Wait(path string, awaitRelease func()) error {
 		return nil
 	}
 
+	// There was no handover, so this is an ordinary shutdown.
 	<-p.ctx.Done()
 	p.Shutdown()
 	return p.Err()

@@ -26,8 +26,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ConfigureHostNode sets the node's name, addresses and network to those of the host. The node keeps its previous
-// interface where possible; see nodes.AddrPreference. It also returns the network's routers.
+// ConfigureHostNode sets the node's name, addresses and network to those of the host, and also returns the network's
+// routers. The node keeps its previous interface where possible; see nodes.AddrPreference.
 func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, error) {
 	if len(cfg.Nodes) > 1 {
 		return cfg, nil, errors.New("--host allows only one node, this machine")
@@ -65,10 +65,11 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		previousIndex := slices.IndexFunc(updated.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr })
 		if previousIndex >= 0 { // the host is back at an earlier address
 			updated.PreviousAddrs = slices.Delete(updated.PreviousAddrs, previousIndex, previousIndex+1)
-		} else if addr != p.Addr && p.Interface != "" {
+		} else if addr != p.Addr && p.Interface != "" { // the host has a new address, so remember the old one
 			updated.PreviousAddrs = slices.Insert(updated.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
 		}
 
+		// Do not remember a newly chosen virtual interface, such as a VPN. The node would stay on it at later starts.
 		if network.IsVirtual && network.Interface != p.Interface {
 			network.Interface = ""
 		}
@@ -129,6 +130,7 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 
 	node := cfg.Nodes[0]
 	var missingSince time.Time // zero while the node has its address
+	// The timer starts only when the address goes missing.
 	recheck := time.NewTimer(addrChangeTimeout)
 	recheck.Stop()
 	defer recheck.Stop()
@@ -141,6 +143,7 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 		case <-recheck.C:
 		}
 
+		// Find the addresses that the node would get now, and compare them with those in use.
 		current, _, err := ConfigureHostNode(cfg)
 		unchanged := err == nil &&
 			slices.Equal(current.Nodes[0].Addrs, node.Addrs) &&
@@ -155,6 +158,7 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 			err = fmt.Errorf("%w: %v instead of %v", ErrAddressChanged, current.Nodes[0].Addrs, node.Addrs)
 		}
 
+		// Give the old address some time to return. After that, switch if the host has another one; otherwise keep waiting.
 		if missingSince.IsZero() {
 			log.Warn("this machine has lost its address", "address", node.Addrs, "error", err)
 			missingSince = time.Now()

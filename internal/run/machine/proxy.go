@@ -22,7 +22,8 @@ func BypassProxy(cfg instance.Config) error {
 		return nil
 	}
 
-	// containerd inherits the shorter list, so that it still pulls from a company's registry through the proxy.
+	// Build two lists. Child processes inherit the user's entries plus the nodes. Only this process also gets
+	// clusterEntries, so that containerd still uses the proxy for a company's registry at a private address.
 	inherited := strings.FieldsFunc(cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
 		func(r rune) bool { return r == ',' })
 	clusterEntries := []string{privateRanges, ".svc", "." + cfg.ClusterDomain}
@@ -37,11 +38,12 @@ func BypassProxy(cfg instance.Config) error {
 		}
 	}
 
+	// net/http reads NO_PROXY only once. Set the long list, force that read, and then leave the short list behind.
 	if err := os.Setenv("NO_PROXY", strings.Join(slices.Concat(inherited, clusterEntries), ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}
 
-	_, _ = http.ProxyFromEnvironment(&http.Request{URL: new(url.URL)}) // makes net/http cache the longer list
+	_, _ = http.ProxyFromEnvironment(&http.Request{URL: new(url.URL)})
 	if err := os.Setenv("NO_PROXY", strings.Join(inherited, ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}

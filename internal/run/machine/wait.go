@@ -13,8 +13,9 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// AwaitNetwork retries configure until the network of an existing instance is available or ctx is done. While waiting,
-// it holds the instance lock so that `minato down` can stop it, and answers all control requests with the reason.
+// AwaitNetwork calls configure, and retries it while the host has no network, until ctx is done. It waits only if the
+// instance already exists. While waiting, it holds the instance lock so that `minato down` can stop it, and answers all
+// control requests with the reason.
 func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.Writer,
 	configure func() (instance.Config, error)) (instance.Config, error) {
 	cfg, reason := configure()

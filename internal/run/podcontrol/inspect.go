@@ -28,6 +28,7 @@ func (s *Server) handleInspect(_ context.Context, subject string, params url.Val
 		return errors.Join(err, out.Encode(conns))
 	}
 
+	// The remaining subjects need the proxy component.
 	p, err := s.proxyProcess()
 	if err != nil {
 		return err
@@ -80,8 +81,9 @@ func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Ad
 	return f, client, err
 }
 
-// poolConfig returns the load balancer configuration. It returns nil if the client can read the pools from custom
-// resources, or if a pool is advertised and includeBGP is false.
+// poolConfig returns the load balancer configuration for the CLI. It returns nil if any pool comes from an
+// IPAddressPool, which the CLI can read itself. Unless includeBGP is set, it also returns nil if any pool is
+// advertised.
 func (p *Process) poolConfig(includeBGP bool) *report.Pools {
 	if p.Node == nil {
 		return nil

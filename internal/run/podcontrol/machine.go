@@ -32,6 +32,7 @@ func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 		}
 	}
 
+	// Report disabled forwarding only for the IP families in which the node has an address.
 	self := p.Node.Snapshot().Node
 	for i, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		ipv6 := i == 1
@@ -45,8 +46,8 @@ func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 	return settings, nil
 }
 
-// strictRPFilterInterface returns the interface that leads to a, if it has strict rp_filter and the default route uses
-// a different interface. The kernel then drops packets from routed clients. Otherwise it returns "".
+// strictRPFilterInterface returns the interface that leads to a, if rp_filter on it drops packets from routed clients,
+// and "" otherwise. That happens if the filter is strict and the default route uses a different interface.
 func strictRPFilterInterface(a netip.Addr) string {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	uplinkIndex, _ := netns.NS{}.Uplink(false)
@@ -59,6 +60,7 @@ func strictRPFilterInterface(a netip.Addr) string {
 		return ""
 	}
 
+	// The kernel uses the higher of the global and the interface's value. 1 means strict.
 	globalMode, _ := readSysctl("net.ipv4.conf.all.rp_filter")
 	linkMode, _ := readSysctl("net.ipv4.conf." + strings.ReplaceAll(link.Attrs().Name, ".", "/") + ".rp_filter")
 	if max(globalMode, linkMode) != 1 {

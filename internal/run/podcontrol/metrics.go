@@ -43,6 +43,7 @@ func (m collector) Collect(out chan<- prometheus.Metric) {
 	}
 
 	g.writeAddresses(r)
+	// Only the leader exports the cluster-wide metrics, so that they appear once.
 	reportsAgents := r.Serves(report.ComponentController) ||
 		r.Serves(report.ComponentProxy) ||
 		r.Serves(report.ComponentLoadBalancer)
@@ -109,8 +110,8 @@ func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 	}
 }
 
-// writeDNS writes the number of cluster DNS endpoints, whichever DNS server they run. It falls back to any Service with
-// port 53 in the namespace, because RKE2 uses a different Service name.
+// writeDNS writes the number of cluster DNS endpoints, whichever DNS server they run. If the Service kube-dns does not
+// exist, it uses the first Service with port 53 in the same namespace, because RKE2 uses a different name.
 func (g gaugeWriter) writeDNS(s *model.Snapshot) {
 	svc := s.Service(model.DNSService)
 	for other := range s.ServicesInNamespace(model.DNSService.Namespace) {
@@ -138,8 +139,8 @@ func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	return float64(len(addrs))
 }
 
-// writeAgents writes which nodes have a ready agent. It relies on the API, because agents cannot be scraped while
-// kube-proxy holds their port.
+// writeAgents writes the number of ready agents, and the Ready nodes that lack one. It relies on the API, because
+// agents cannot be scraped while kube-proxy holds their port.
 func (g gaugeWriter) writeAgents(s *model.Snapshot) {
 	ready := 0
 	for n := range s.Nodes() {

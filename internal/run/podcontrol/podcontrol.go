@@ -155,6 +155,7 @@ func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		return err
 	}
 
+	// End the list with a marker. Its reason is shown if the list is empty.
 	svc := p.Node.Snapshot().Service(filter)
 	return json.NewEncoder(w).Encode(flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(svc)})
 }

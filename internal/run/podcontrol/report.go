@@ -41,12 +41,13 @@ func (p *Process) buildReport() report.Pod {
 	}
 	addProblem(partNotReady, readyErr)
 
+	// Rejected credentials are a problem; other rejected requests are only a warning.
 	if p.APIDenials != nil {
 		addProblem("no connection to the API", p.APIDenials.UnreachableErr())
 		authErr := p.APIDenials.AuthErr()
 		apiErr := p.APIDenials.Err()
 		switch {
-		case readyErr != nil: // already reported as a fault
+		case readyErr != nil: // the pod is already reported as not ready
 		case authErr != nil:
 			addProblem("API", fmt.Errorf("%w, so the pod serves its last state; a new pod gets new credentials", authErr))
 		case apiErr != nil:
@@ -67,7 +68,7 @@ func (p *Process) buildReport() report.Pod {
 	for _, c := range report.ComponentStatuses(p.Board, snapshot) {
 		switch {
 		case !r.Leader && isLeaderComponent(c.Component): // stale entries from when this process was the leader
-		case p.waitsForKubeProxy(c):
+		case p.waitsForKubeProxy(c): // expected until kube-proxy is removed, so only a warning
 			r.Warnings = append(r.Warnings, report.ComponentError{
 				Node:  c.Node,
 				Part:  c.Component,
@@ -93,6 +94,7 @@ func (p *Process) buildReport() report.Pod {
 
 	r.Addresses = p.announcedAddresses()
 	r.Sessions = p.Board.BGPSessions()
+	// The leader also reports on the addresses and pools of the whole cluster.
 	if r.Leader && r.Serves(report.ComponentLoadBalancer) {
 		plan := announce.New(snapshot)
 		r.Addresses = report.MergePlannedAddresses(r.Addresses, plan)

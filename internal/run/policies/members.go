@@ -96,7 +96,8 @@ func (m *memberIndex) removeSandbox(id string) {
 
 func (m *memberIndex) isPodKnown(id string) bool { return m.byID[id].pod != nil }
 
-// takeChanges returns the members that have changed since the last call. Without trackers, it returns only deletions.
+// takeChanges returns the members that have changed since the last call, by address. A nil member is a deletion. While
+// pods are not watched, there are only deletions.
 func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*policy.Member {
 	changes := map[netip.Addr]*policy.Member{}
 	if m.pods != nil {
@@ -104,6 +105,7 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 			m.markStale(m.byPod[name])
 		}
 
+		// A member includes its namespace's labels, so a changed namespace affects all pods in it.
 		namespaces := m.namespaces.TakeChanges()
 		if len(namespaces) > 0 {
 			for name, sandboxes := range m.byPod {
@@ -113,6 +115,7 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 			}
 		}
 
+		// Rebuild the virtual pods of DNS and the Ingress proxy if a namespace or the proxy has changed.
 		if len(namespaces) > 0 || !reflect.DeepEqual(proxyPods, m.proxyPods) {
 			m.proxyPods = proxyPods
 			m.addVirtualPods(changes)
@@ -123,6 +126,7 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 		changes[a] = m.memberFor(m.byAddr[a])
 	}
 
+	// Use a new map, because a cleared one would keep its largest size.
 	if len(m.staleAddrs) > 0 {
 		m.staleAddrs = map[netip.Addr]bool{}
 	}
@@ -142,6 +146,7 @@ func (m *memberIndex) memberFor(s *sandbox) *policy.Member {
 	if s == nil || m.pods == nil {
 		return nil
 	}
+	// Update the sandbox's copy of its Pod. Keep the old copy if the Pod was deleted or recreated with another UID.
 	if current := m.pods.Get(s.Pod); current != nil && (s.UID == "" || s.UID == current.UID) {
 		s.pod = current
 		s.UID = current.UID
@@ -163,8 +168,8 @@ func (m *memberIndex) namespaceLabels(namespace string) map[string]string {
 	return nil
 }
 
-// addVirtualPods adds placeholder members for DNS and the Ingress proxy, which policies can select although they are
-// not real pods.
+// addVirtualPods adds placeholder members for DNS and the Ingress proxy to changes. They are not real pods, but
+// policies can select them.
 func (m *memberIndex) addVirtualPods(changes map[netip.Addr]*policy.Member) {
 	pod := func(s netpol.VirtualPod) *netpol.Pod { return s.Pod(m.namespaceLabels(s.Namespace)) }
 	for _, a := range m.dnsAddrs {

@@ -95,10 +95,11 @@ func (e *Enforcer) Close() {
 	e.Applier.Close()
 }
 
-// Attach applies the policies to a new sandbox on all nodes. If it fails, the pod must not start.
+// Attach applies the policies to a new sandbox on all nodes. If it fails, the pod must not start. It fails only in the
+// mode enforce.
 //
-// If the API has no matching Pod, the sandbox has no connectivity until one appears. The mirror of a static pod arrives
-// a moment later, and a trial sandbox never gets one.
+// Attach waits up to two seconds for the sandbox's Pod, because the mirror Pod of a static pod arrives a moment late.
+// If there is still no Pod, as for a trial sandbox, the sandbox has no connectivity until one appears.
 func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	const attempts, pause = 20, 100 * time.Millisecond
 	podKnown, err := e.attachAndSync(ctx, s)
@@ -114,7 +115,8 @@ func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	return fmt.Errorf("apply the NetworkPolicies: %w", err)
 }
 
-// attachAndSync adds a sandbox and syncs. known is false if the sandbox's Pod is needed but has not been seen yet.
+// attachAndSync adds a sandbox and syncs. podKnown is false only if policies exist and the sandbox's Pod has not been
+// seen yet.
 func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (podKnown bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -149,6 +151,7 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
+	// Let runMaintenance report the result.
 	defer func() {
 		e.syncErr = err
 		e.applied.Notify()
@@ -159,10 +162,12 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	}
 
 	changed := e.policies.TakeChanges()
+	// In the mode off, the Applier gets no policies at all.
 	if e.cfg.Mode == netpol.Off {
 		return e.Update(policy.Changes{})
 	}
 
+	// Queue the changed policies. A nil entry tells the Applier that the policy was deleted.
 	for name, p := range changed {
 		e.pendingPolicies[name] = nil
 		if p == nil {
@@ -173,6 +178,7 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 		}
 	}
 
+	// Pods and namespaces are watched only while policies exist.
 	if len(e.knownPolicies) > 0 {
 		if err := e.awaitMembers(ctx); err != nil {
 			return err
@@ -263,6 +269,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 // and reports status. While policies exist, it runs every second.
 func (e *Enforcer) runMaintenance(ctx context.Context) {
 	r := newReporter(e)
+	// Start recording Events now, and stop on return.
 	defer r.events.Start(ctx)()
 
 	var reconcileTimer <-chan time.Time
@@ -283,10 +290,12 @@ func (e *Enforcer) runMaintenance(ctx context.Context) {
 		if err == nil {
 			err = resetErr
 		}
+		// Schedule the next reconciliation, unless there are neither policies nor errors.
 		idle := r.publishFindings(ctx, err)
 		if !idle && reconcileTimer == nil {
 			reconcileTimer = time.After(time.Second)
 		}
-		_ = wake.Sleep(ctx, min(4*time.Since(start), time.Second)) // limits CPU use during bursts of changes
+		// Pause four times as long as this round took, up to a second, to limit CPU use during bursts of changes.
+		_ = wake.Sleep(ctx, min(4*time.Since(start), time.Second))
 	}
 }

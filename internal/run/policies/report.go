@@ -118,7 +118,7 @@ func (r *reporter) reportQuarantined() (findings []status.Observation) {
 // goroutine, because a webhook may delay the write.
 func (e *Enforcer) publishEngineState(ctx context.Context) {
 	var published *netpol.EngineState
-	var publishedOn *model.Service // changes if the Service is recreated
+	var publishedOn *model.Service // the Service at the last write; nil before the first
 	var retry <-chan time.Time
 	for {
 		select {
@@ -128,11 +128,14 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 		case <-retry:
 		}
 
+		// Without policies, engine stays nil, which removes the annotation.
 		var engine *netpol.EngineState
 		if e.policies.Len() > 0 {
 			engine = e.Engine()
 		}
 
+		// Write at least once, and again if the state changes. A changed Service may have lost the annotation, so write then
+		// too, unless there is no annotation to keep.
 		dnsService := e.cfg.Source.Current().Service(model.DNSService)
 		upToDate := publishedOn != nil &&
 			reflect.DeepEqual(engine, published) &&

@@ -10,8 +10,9 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// Gate sits between the API server and the instance features that it exposes, because the API server starts first. It
-// holds connections until startup has finished, so that replacing the process delays clients instead of refusing them.
+// Gate connects the API server to the parts of the instance that start later: Service tunnels and control requests. It
+// holds tunnel connections until startup has finished, so that replacing the process delays clients instead of refusing
+// them.
 type Gate struct {
 	services tunnel.ServiceDialer
 	handler  atomic.Pointer[http.ServeMux]
@@ -33,8 +34,9 @@ func (g *Gate) awaitOpen(ctx context.Context) error {
 	case <-g.open:
 	case <-g.stopped:
 	}
+	// An open gate takes precedence over a stop, because a process that is being replaced still connects its last clients.
 	select {
-	case <-g.open: // a process that is being replaced still connects its last clients
+	case <-g.open:
 		return nil
 	default:
 		return errors.New("the cluster has not started")

@@ -54,6 +54,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 		})
 	}
 
+	// Listen on each IPv4 address that lies outside the cluster's own ranges.
 	for _, a := range slices.Compact(addrs) {
 		if !a.Is4() || model.PrefixesContain(clusterRanges, a) {
 			continue
@@ -73,6 +74,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 			if err != nil {
 				return fmt.Errorf("publish port %d: %w; stop the program that has it, or use --publish=false", port, err)
 			}
+			// Close the port when serving stops. During a handover, that is only after the new process is ready.
 			p.Process.Serve("published port "+l.Addr().String(), func(ctx context.Context) error {
 				<-ctx.Done()
 				return l.Close()
@@ -119,6 +121,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 		}
 	}
 
+	// updateStatus shows on the status board whether the last connection failed. It writes only when that changes.
 	var failing atomic.Bool
 	updateStatus := func(err error) {
 		var findings []status.Observation
@@ -158,7 +161,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 
 			forwarder.ServeTCP(l, func(ctx context.Context) (net.Conn, error) {
 				c, err := lan.Dial(ctx, target)
-				if errors.Is(err, tunnel.ErrNoService) {
+				if errors.Is(err, tunnel.ErrNoService) { // a cluster without Ingresses is healthy, so only log it
 					logFailure(l.Addr(), errors.New("the cluster has no Ingress; create one"))
 					updateStatus(nil)
 				} else {

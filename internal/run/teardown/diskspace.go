@@ -19,7 +19,8 @@ import (
 )
 
 // FreeDiskSpace tries to make minFree bytes available, unless the instance is running. It trims the logs, then removes
-// all containers, and then removes emptyDir volumes, largest first. The pods restart with the instance.
+// all containers, and then removes emptyDir volumes, largest first. It stops as soon as enough space is free. The pods
+// restart with the instance.
 func FreeDiskSpace(ctx context.Context, inst instance.Instance, minFree uint64, out io.Writer) error {
 	cfg, exists, err := inst.LoadConfig()
 	if err != nil || !exists {

@@ -39,8 +39,9 @@ func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time
 	}.Start(ctx)
 }
 
-// shutdownScript returns the command of the shutdown unit. Removing the binary symlink disarms it, which is needed
-// because systemd can neither change a transient unit nor remove it without running its script.
+// shutdownScript returns the command of the shutdown unit. The command does nothing if the binary symlink is missing.
+// That is how minato disables the unit, because systemd cannot change a transient unit, or remove it without running
+// the command.
 func shutdownScript(inst instance.Instance, grace time.Duration) string {
 	return fmt.Sprintf("test ! -L %[1]s || exec %[1]s down --name %s --grace %v",
 		instance.BinarySymlink(inst), inst.Name, grace)

@@ -47,8 +47,8 @@ func DownInProcess(
 	p := progress.New(out)
 	graceful := grace > 0 && len(containerd.PIDs(containerdConfig(inst))) > 0
 	if graceful {
-		// The process keeps serving DNS and the API while the pods stop. If it cannot pause its kubelets, because it is
-		// starting, hung or too old, it has to exit first.
+		// First pass: stop the pods while the instance still serves DNS and the API. Its kubelets must pause, or they would
+		// restart the pods. If the process is starting, hung or too old to pause them, the second pass stops the pods.
 		release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopTimeout)
 		if err == nil {
 			defer release()
@@ -70,7 +70,9 @@ func DownInProcess(
 	}
 	defer unlock()
 
-	if graceful { // containers may still run after the first pass, if containerd or the process died during it
+	// Second pass: stop the pods that still run, because the first pass was skipped or containerd or the process died
+	// during it.
+	if graceful {
 		if err = containerd.RestartIfCrashed(ctx, containerdConfig(inst)); err == nil {
 			err = stopPods(ctx, inst, grace, p)
 		}
@@ -156,8 +158,8 @@ func removeIfEmpty(dir string) error {
 
 const restartWarning = "  warning: systemd may start the cluster again: %v"
 
-// stopWithoutRestart is like StopProcess, but also stops a systemd unit that is about to start the instance. Such a
-// unit holds no lock, because it is waiting to retry after a failure or waiting for the network.
+// stopWithoutRestart is like StopProcess, but also stops a systemd unit that is about to start the instance.
+// StopProcess misses such a unit, which holds no lock while it waits for the network or for a retry.
 func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
 	unlock, err = StopProcess(ctx, inst, p)
 	if err == nil && inst.Name == instance.DefaultName && systemd.Available() {
@@ -189,6 +191,7 @@ func StopProcess(ctx context.Context, inst instance.Instance, p *progress.Report
 			return fmt.Errorf("stop process %d: %w", pid, err)
 		}
 
+		// The lock becomes free when the process exits. Poll for it, and send SIGKILL after each stopTimeout.
 		deadline := time.Now().Add(stopTimeout)
 		for {
 			unlock, err = inst.Lock()

@@ -51,7 +51,7 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 		Pools:           pools,
 	}
 
-	w.arrivalCount = func() uint64 { return 0 }
+	w.arrivalCount = func() uint64 { return 0 } // the controller has no clients to drain
 	secretWriter := &agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}
 	w.Run("shared values", secretWriter.Run)
 

@@ -40,6 +40,8 @@ func (w *workload) drain() {
 	w.Log.Info("draining: the pod serves until no new clients come")
 	start := time.Now()
 	d := drainer{startedAt: start, lastReadyAt: start, lastArrivalAt: start, minDuration: w.pod.Lameduck()}
+
+	// Every 100 ms, refresh the pod's endpoint state and adjust its readiness, until it has drained.
 	for !d.update(time.Now(), state, w.arrivalCount()) {
 		if s := w.builder.Current(); s != snapshot {
 			snapshot = s
@@ -68,9 +70,11 @@ type endpointState struct {
 	lastOnNode bool
 }
 
-// shouldFailReadiness reports whether the readiness probe should fail. Failing it moves UDP flows away, and removes a
-// pod that stops without being deleted. The last endpoint must stay ready, because a node drops load balancer
-// connections once no endpoint is serving.
+// shouldFailReadiness reports whether the draining pod should fail its readiness probe. Failing the probe moves UDP
+// flows away. It also takes the pod out of its Services if the pod stops without being deleted.
+//
+// The last endpoint must keep passing the probe, because a node drops load balancer connections once no endpoint is
+// serving.
 func (e endpointState) shouldFailReadiness() bool {
 	return (e.servesUDP || e.ready) && !e.lastInService && !e.lastOnNode
 }
@@ -89,6 +93,7 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				continue
 			}
 
+			// Find out whether another pod can take over this port: anywhere, and on this pod's node.
 			otherReady, otherReadyOnNode := false, false
 			for other := range svc.Backends(b.PortName, b.Protocol) {
 				if other.Ready && !slices.Contains(podAddrs, other.Addr.Addr()) {
@@ -97,6 +102,8 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				}
 			}
 
+			// Each flag is set if it holds for any Service. With publishNotReadyAddresses an endpoint is always ready, so the
+			// drain must not wait for that to change.
 			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
 			state.lastInService = state.lastInService || !otherReady
 			state.servesUDP = state.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))

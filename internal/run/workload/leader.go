@@ -31,6 +31,7 @@ func (w *workload) startLeader(stopCtx context.Context) {
 	}
 
 	w.Run("leader election", func(ctx context.Context) error {
+		// Leave the election when stopCtx is done, so that another pod leads while this one drains.
 		electionCtx, stop := context.WithCancel(ctx)
 		defer stop()
 		defer context.AfterFunc(stopCtx, stop)()
@@ -38,6 +39,7 @@ func (w *workload) startLeader(stopCtx context.Context) {
 		if err := election.Run(electionCtx, w.runAsLeader); err != nil {
 			return err
 		}
+		// Keep running during the drain, because a component that returns early stops the process.
 		<-ctx.Done()
 		return nil
 	})

@@ -99,6 +99,7 @@ type workload struct {
 func Run(ctx context.Context, cfg Config) error {
 	kube.SetClientLogger(cfg.Log)
 	sockets := handover.New()
+	// The components do not stop with ctx, because they must keep serving during the drain.
 	w := &workload{
 		Config:             cfg,
 		builder:            source.NewBuilder(),
@@ -160,6 +161,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 			control.Metrics(w.Controller != nil && w.Controller.MetalLBMetrics)},
 	}
 
+	// Add the parts that depend on the kind of workload, and choose the objects that it needs to watch.
 	var watchOpts kube.WatchOptions
 	process := podcontrol.Process{Board: w.api.Board, APIDenials: &servers.Errors, IsLeader: &w.isLeader}
 	switch {
@@ -191,7 +193,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 	}
 
 	w.Run("source", func(ctx context.Context) error {
-		if watchOpts.LoadBalancing {
+		if watchOpts.LoadBalancing { // also resolve the API servers' addresses, so that no Service is allocated one
 			api := kube.APIAddrResolver{
 				Client:             client,
 				Builder:            w.builder,
@@ -301,8 +303,8 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 	return err
 }
 
-// claimQueries decides in the background whether the pod should receive cluster DNS queries, retrying on errors. The
-// returned readiness check fails with the last error until that succeeds.
+// claimQueries decides in the background whether the pod should receive cluster DNS queries, and retries on errors. The
+// returned readiness check fails until the decision is made.
 func (w *workload) claimQueries() (checkReady func() error) {
 	var last atomic.Pointer[error]
 	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
@@ -311,7 +313,7 @@ func (w *workload) claimQueries() (checkReady func() error) {
 		for ctx.Err() == nil {
 			err := w.api.EnsureDNSPodLabel(ctx, w.PodName)
 			last.Store(&err)
-			if err == nil {
+			if err == nil { // done, but returning early would stop the process
 				<-ctx.Done()
 			}
 			_ = wake.Sleep(ctx, 2*time.Second) // the loop condition checks ctx

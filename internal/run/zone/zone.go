@@ -79,7 +79,8 @@ func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
 		return z.watchNames(ctx, zone, sync.OnceFunc(func() { close(synced) }))
 	})
 
-	if err := await(synced); err != nil { // until then, only the replaced process answers queries
+	// Listen only once the names are known. During a replacement, the old process answers queries until then.
+	if err := await(synced); err != nil {
 		return err
 	}
 
@@ -132,7 +133,8 @@ func (z *Server) recordContested(owners map[string]string) {
 	z.Board.SetFindings("names of the LAN zone", findings...)
 }
 
-// serve keeps a DNS server running on each listen address, and calls onAttempt after each reconciliation.
+// serve keeps a DNS server running on each listen address, until ctx is done or a server fails. It calls onAttempt
+// after each attempt to open the listeners, whether or not that succeeded.
 func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -171,7 +173,8 @@ func (z *Server) serve(ctx context.Context, onAttempt func()) error {
 	return nil
 }
 
-// reconcileListeners starts missing servers, and stops the servers on addresses that the host no longer has.
+// reconcileListeners starts missing servers, and stops the servers on addresses that the host no longer has. It returns
+// a problem for each address on which it cannot listen. If a server fails later, it calls fail.
 func (z *Server) reconcileListeners(ctx context.Context, fail func(error)) (problems []status.Observation) {
 	name, port := z.Settings.Zone()
 	addrs := z.listenAddrs()
