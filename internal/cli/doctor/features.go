@@ -42,9 +42,9 @@ func evaluateFeatures(s System, probed []Feature) (Finding, error) {
 		switch {
 		case f.Err == nil:
 			working = append(working, f.Name)
-		case f.Impact != "":
+		case f.Impact != "": // only optional features have an Impact
 			missingOptional = append(missingOptional, f)
-		case errors.Is(f.Err, unix.EPERM):
+		case errors.Is(f.Err, unix.EPERM): // without permission, the probe says nothing about the kernel
 			return Finding{}, f.Err
 		default:
 			missingRequired = append(missingRequired, f)
@@ -83,10 +83,11 @@ func suggestFix(s System, missing []Feature) string {
 		switch {
 		case f.Fix != "":
 			return f.Fix
-		case !nfnl.IsUnsupported(f.Err) || f.Module == "": // not caused by a missing module
-		case config != "" && !strings.Contains(config, "\n"+option+"="):
+		case !nfnl.IsUnsupported(f.Err) || f.Module == "":
+			// The failure is not caused by a missing module, so there is nothing to suggest.
+		case config != "" && !strings.Contains(config, "\n"+option+"="): // the kernel was built without the module
 			unbuiltOptions = append(unbuiltOptions, option)
-		default:
+		default: // the module may exist, but is not loaded
 			modprobes = append(modprobes, "modprobe "+f.Module)
 			moduleOptions = append(moduleOptions, option)
 		}
@@ -97,9 +98,9 @@ func suggestFix(s System, missing []Feature) string {
 	}
 
 	if len(modprobes) > 0 {
-		load := strings.Join(modprobes,
-			"; ") + " (as root and outside of containers; reboot first if the kernel was upgraded)"
-		if config == "" {
+		load := strings.Join(modprobes, "; ") +
+			" (as root and outside of containers; reboot first if the kernel was upgraded)"
+		if config == "" { // without the build configuration, it is unknown whether the modules exist
 			load += ", or use a kernel with " + strings.Join(moduleOptions, ", ")
 		}
 		advice = append(advice, load)

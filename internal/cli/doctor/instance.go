@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// InstanceFindings asks the running instance at a control socket for the problems that it cannot fix itself. It returns
-// only those in components that depend on the machine.
+// InstanceFindings asks the running instance for its status, over the control socket. It returns the problems and
+// warnings of those components that depend on the machine.
 func InstanceFindings(ctx context.Context, socket string) (findings []Finding) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -39,6 +39,7 @@ func InstanceFindings(ctx context.Context, socket string) (findings []Finding) {
 		return []Finding{{Check: "host", Level: Warn, Message: "cannot be checked: " + err.Error(), Fix: "see minato status"}}
 	}
 
+	// The problems come first in the joined list. They are failures; the rest are warnings.
 	for i, p := range append(status.Problems, status.Warnings...) {
 		f := Finding{Check: p.Part, Level: Warn, Message: p.Error, Fix: "fix the cause, then check minato status"}
 		if i < len(status.Problems) {

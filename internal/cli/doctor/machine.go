@@ -47,8 +47,8 @@ func checkKernelVersion(_ context.Context, s System, _ Options) (Finding, error)
 	return okFinding("Linux %s", release)
 }
 
-// checkPrivileges checks the capability bounding set and the cgroup mounts. These restrict root too, so the result is
-// the same for every user.
+// checkPrivileges checks that root may change networks, mounts and cgroups. It reads the capability bounding set and
+// the cgroup mounts, which restrict root too, so the result is the same for every user.
 func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 	const fixPrivileged = "in a container, start the container with --privileged (Compose: privileged: true)"
 	status, err := s.ReadFile("/proc/self/status")
@@ -56,6 +56,7 @@ func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 		return Finding{}, err
 	}
 
+	// The bounding set is a hexadecimal bit mask, with one bit for each capability.
 	var boundingSet uint64
 	_, line, _ := strings.Cut(string(status), "CapBnd:")
 	if _, err := fmt.Sscanf(line, "%x", &boundingSet); err != nil {
@@ -71,7 +72,8 @@ func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 		return Finding{}, err
 	}
 
-	// With cgroup v1, systemd mounts the tmpfs above the hierarchies read-only, which is harmless.
+	// Find the read-only mounts. A tmpfs does not count: with cgroup v1, systemd mounts a read-only tmpfs above the
+	// hierarchies, which is harmless.
 	readOnly := map[string]bool{}
 	for line := range strings.Lines(string(mounts)) {
 		if fields := strings.Fields(line); len(fields) > 3 {
@@ -92,6 +94,7 @@ func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 	return okFinding("root may change networks, mounts and cgroups")
 }
 
+// checkContainerd checks that containerd, its shim and runc are installed, and that containerd is new enough.
 func checkContainerd(ctx context.Context, s System, _ Options) (Finding, error) {
 	const fixInstall = "install containerd and runc: apt-get install containerd runc"
 	for _, program := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
@@ -113,6 +116,7 @@ func checkContainerd(ctx context.Context, s System, _ Options) (Finding, error) 
 		return failFinding("install containerd "+minContainerdVersion+" or newer", "containerd %s", words[2])
 	}
 
+	// The version of runc is only shown, not checked.
 	runc := "runc"
 	if text, err := s.Output(ctx, "runc", "--version"); err == nil {
 		runc, _, _ = strings.Cut(text, "\n")
@@ -130,11 +134,11 @@ func checkCgroups(_ context.Context, s System, _ Options) (Finding, error) {
 	data, err := s.ReadFile("/sys/fs/cgroup/cgroup.controllers")
 	controllers := strings.Fields(string(data))
 	switch {
-	case isRootless(s) && err == nil:
+	case isRootless(s) && err == nil: // cgroup v2
 		return checkRootlessCgroups(s, controllers)
-	case isRootless(s) && !s.IsOwnedByRoot("/sys/fs/cgroup/cpu"):
+	case isRootless(s) && !s.IsOwnedByRoot("/sys/fs/cgroup/cpu"): // cgroup v1, owned by a user outside the container
 		return failFinding(fixUseCgroupV2, "version 1, which rootless containers cannot use")
-	case err != nil:
+	case err != nil: // only cgroup v2 has the file cgroup.controllers
 		layout = "version 1"
 		if data, err = s.ReadFile("/proc/cgroups"); err != nil {
 			return Finding{}, err

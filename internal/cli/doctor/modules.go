@@ -32,8 +32,8 @@ func (m module) toFeature(err error) Feature {
 
 var nfTablesModule = module{name: "nf_tables", kernelOption: "NF_TABLES", chainType: "filter"}
 
-// netfilterModules lists the modules that minato's rules need. A module without a rule provides the chain type that the
-// modules after it depend on.
+// netfilterModules lists the modules that minato's rules need, each with a rule that tests it. A module without a rule
+// provides a chain type, which the later modules in the list need.
 func netfilterModules(f nfnl.Family) []module {
 	register := nfnl.R(0)
 	familyName := "ipv4"
@@ -76,7 +76,8 @@ func netfilterModules(f nfnl.Family) []module {
 	}
 }
 
-// probeModules commits one rule for each kernel module, and returns the modules that are missing.
+// probeModules commits a test rule for each kernel module, lists the conntrack table, and returns the modules that are
+// missing.
 func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	for _, m := range netfilterModules(f) {
 		if m.name == "nft_numgen" && c.LacksExpr(f, m.rule...) {
@@ -94,12 +95,13 @@ func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		b.AddRule(nfnl.Rule{Family: f, Table: chain.Table, Chain: chain.Name, Exprs: m.rule})
 		if err := c.Commit(b); err != nil {
 			missing = append(missing, m.toFeature(err))
-			if m.rule == nil {
+			if m.rule == nil { // this module provides the chain type, so the later rules would fail too
 				return missing
 			}
 		}
 	}
 
+	// Listing the conntrack entries tests nf_conntrack_netlink; the entries are not needed.
 	if err := c.Flows(f, unix.IPPROTO_UDP, func(nfnl.Flow) {}); err != nil {
 		if errors.Is(err, unix.EINVAL) { // nfnetlink returns EINVAL for a missing subsystem
 			err = unix.EOPNOTSUPP
@@ -115,6 +117,7 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 	b := nfnl.NewBatch()
 	name := "rules for Services"
 	var noNumgen, noFib bool
+	// For each IP family, collect the missing modules without duplicates, and add sample rules to the batch.
 	for _, f := range families {
 		for _, m := range probeModules(c, f.ID) {
 			if !slices.ContainsFunc(features, func(known Feature) bool { return known.Name == m.Name }) {
@@ -129,6 +132,7 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 		table.AddSampleClasses(b)
 	}
 
+	// A feature without an Impact is required, so the rules cannot work without it.
 	if slices.ContainsFunc(features, func(f Feature) bool { return f.Impact == "" }) {
 		return features
 	}

@@ -15,6 +15,7 @@ import (
 	"minato/internal/cluster/nodes"
 )
 
+// checkIPForwarding warns if IPv4 forwarding is off and minato cannot turn it on, because /proc/sys is read-only.
 func checkIPForwarding(_ context.Context, s System, _ Options) (Finding, error) {
 	data, err := s.ReadFile("/proc/sys/net/ipv4/ip_forward")
 	if err != nil {
@@ -48,15 +49,15 @@ func checkAddressRanges(_ context.Context, s System, _ Options) (Finding, error)
 	preflight, err := s.InspectFirewall()
 	var rangeErr *nodes.RangeError
 	switch {
-	case errors.As(err, &rangeErr) && rangeErr.RangesFixed:
+	case errors.As(err, &rangeErr) && rangeErr.RangesFixed: // the instance exists, so its ranges cannot change
 		return failFinding("take that interface down first", "%s is in use by %s", rangeErr.Range, rangeErr.UsedBy)
-	case len(preflight.Overlaps) > 0:
+	case len(preflight.Overlaps) > 0: // the instance's ranges hide some networks of the host
 		var overlaps []string
 		for _, f := range preflight.Overlaps {
 			overlaps = append(overlaps, f.Text)
 		}
 		return warnFinding("nothing, unless you need those machines", "%s", strings.Join(overlaps, "; "))
-	case errors.As(err, &rangeErr):
+	case errors.As(err, &rangeErr): // the user can still choose another range
 		return failFinding("choose another range with "+rangeErr.Flag, "%s is in use by %s", rangeErr.Range, rangeErr.UsedBy)
 	case err != nil:
 		return Finding{}, err
@@ -64,6 +65,7 @@ func checkAddressRanges(_ context.Context, s System, _ Options) (Finding, error)
 	return okFinding("free, or used by this instance")
 }
 
+// checkFirewalls reports the host's firewalls. It warns about a firewall that only the user can open.
 func checkFirewalls(_ context.Context, s System, _ Options) (Finding, error) {
 	preflight, err := s.InspectFirewall()
 	switch {
@@ -98,6 +100,8 @@ func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error
 	return okFinding("free")
 }
 
+// checkHTTPPorts reports whether ports 80 and 443 are free. A used port is no problem, because Ingresses also work at a
+// load balancer address.
 func checkHTTPPorts(_ context.Context, s System, opts Options) (Finding, error) {
 	if !opts.HostIsNode || opts.Running {
 		return okFinding("owned by the cluster's nodes")

@@ -28,6 +28,7 @@ func CheckSavedTables(_ context.Context, s System, _ Options) (Finding, error) {
 	const maxFiles = 1000
 	var problems []string
 	files := []string{"/etc/nftables.conf", "/etc/sysconfig/nftables.conf", "/etc/nftables.nft"}
+	// files grows during the loop, as include statements are found. A missing file counts as empty.
 	for i := 0; i < min(len(files), maxFiles); i++ {
 		text, err := s.ReadFile(files[i])
 		if errors.Is(err, fs.ErrPermission) {

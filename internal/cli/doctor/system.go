@@ -78,6 +78,7 @@ func (Host) PortOwner(port uint16) string {
 	const tcpListen = "0A" // the socket state TCP_LISTEN
 	portSuffix := fmt.Sprintf(":%04X", port)
 	socketLinks := map[string]bool{}
+	// Find the inodes of the sockets that listen on the port.
 	for _, table := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		b, _ := os.ReadFile(table) // tcp6 is missing if IPv6 is disabled
 		for line := range strings.Lines(string(b)) {
@@ -88,6 +89,7 @@ func (Host) PortOwner(port uint16) string {
 		}
 	}
 
+	// Find a process with a file descriptor that links to one of these sockets.
 	links, _ := filepath.Glob("/proc/[0-9]*/fd/*")
 	for _, link := range links {
 		if target, err := os.Readlink(link); err == nil && socketLinks[target] {
