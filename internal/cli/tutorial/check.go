@@ -36,8 +36,8 @@ type CommandResult struct {
 //	names FROM NAME N          the name has N addresses
 //	prints REGEXP $ COMMAND    the output of the command matches
 //
-// FROM is lan, or a pod as in `kubectl exec`. For explain it may also be -, for any pod. A URL that is requested from
-// the LAN may end in @ADDRESS, the address to connect to.
+// FROM is "lan", or a pod as in `kubectl exec`. For explain it may also be "-", which means any pod. A URL that is
+// requested from the LAN may end in @ADDRESS, the address to connect to.
 func ParseCheck(line string) (Check, error) {
 	kind, rest, _ := strings.Cut(line, " ")
 	args := strings.Fields(rest)

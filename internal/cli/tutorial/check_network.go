@@ -50,12 +50,12 @@ func (c explainCheck) Mismatch(l Lang, result CommandResult) string {
 	}
 
 	backends := report.Backends
-	if report.HTTP != nil {
+	if report.HTTP != nil { // for an HTTP route, count the backends behind the proxy
 		backends = report.HTTP.Backends
 	}
 
 	switch {
-	case len(report.Kernel) > 0:
+	case len(report.Kernel) > 0: // the kernel's rules differ from the expected ones
 		return l.Sprintf("the kernel of the node is not up to date yet: %s", "ノードのカーネルにまだ反映されていません: %s", report.Kernel[0])
 	case report.Verdict != c.verdict && report.Reason != "":
 		return report.Verdict + ": " + report.Reason
@@ -73,7 +73,8 @@ type responseCheck struct {
 	wantDistinct int
 }
 
-// Command sends enough requests that random load balancing misses a pod only about once in ten thousand runs.
+// Command sends enough requests to reach every pod. With random load balancing, a pod is missed in only about one of
+// ten thousand runs.
 func (c responseCheck) Command(namespace string) string {
 	requests := 12*c.wantDistinct - 8
 	return curlCommand(namespace, c.from, c.url, requests)
@@ -130,6 +131,7 @@ func curlCommand(namespace, from, url string, times int) string {
 		url += " --connect-to ::" + connectTo + ":"
 	}
 
+	// After each response, the script prints responseSeparator, which is \036 in octal.
 	script := fmt.Sprintf(
 		`for i in $(seq %d); do curl -sS -m 2 --noproxy '*' %s; failed=$?; printf '\036'; [ $failed = 0 ] || break; done`,
 		times, url)
@@ -174,8 +176,9 @@ func (c dnsCheck) Describe(l Lang) string {
 	return l.Sprintf("the name %s has %d addresses", "名前 %s を引くとアドレスが %d 個", c.name, c.wantAddrs)
 }
 
-// digExitNoReply is dig's exit code when no server responds. dig's last query has no search domain, and so goes to an
-// upstream server. Without internet access that query times out, but the name should still count as not found.
+// digExitNoReply is dig's exit code when no server responds. For an unknown name, dig finally asks without a search
+// domain, and that query goes to an upstream server. It times out without internet access, which also counts as not
+// found.
 const digExitNoReply = 9
 
 func (c dnsCheck) Mismatch(l Lang, result CommandResult) string {

@@ -162,8 +162,8 @@ func (s Step) joinText() string {
 	return b.String()
 }
 
-// TextBeforeRun returns the part of the step's text that is shown before its commands run. It is separate from FullText
-// because the commands may create values that only the later text needs.
+// TextBeforeRun returns the part of the step's text that is shown before its commands run. The rest of the text may
+// contain placeholders that have a value only after the commands have run.
 func (s Step) TextBeforeRun() string {
 	return Step{Title: s.Title, Intro: s.Intro, Commands: s.Commands}.joinText()
 }
@@ -178,6 +178,7 @@ func (s Step) FullText() string { return s.joinText() }
 // an earlier one. stillHolds checks a step's result; it is not called for steps without expectations.
 func ResumeIndex(steps []Step, lastDone int, stillHolds func(Step) bool) int {
 	lastDone = min(lastDone, len(steps)-1)
+	// Walk backwards to the latest step whose result still holds. Each failed step on the way counts as not done.
 	for i := lastDone; i >= 0; i-- {
 		if len(steps[i].Expectations) == 0 {
 			continue

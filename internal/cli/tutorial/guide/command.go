@@ -72,9 +72,9 @@ func (g *Guide) runWithTimeout(ctx context.Context, line string) (int, error) {
 	return code, err
 }
 
-// reportTimeout explains a command timeout and returns ErrCheckFailed, which ends the lesson because the step's other
-// commands have not run. It prints the step's first failing check, which often shows the cause, such as an image pull
-// error.
+// reportTimeout tells the learner that a command timed out, and prints the step's first failing check. That check often
+// shows the cause, such as an image pull error. The result, ErrCheckFailed, ends the lesson, because the step's other
+// commands have not run.
 func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 	g.printLine("The command was stopped after %v.", "コマンドが %v たっても終わらないので、止めました。", commandTimeout)
 
@@ -99,13 +99,15 @@ func (g *Guide) makeRepeatable(ctx context.Context, line string) (string, error)
 		return line, nil
 	}
 
-	// The words after -- are the container's command.
+	// Build a command that only prints the object's manifest. The new flags must come before " -- ", which starts the
+	// container's command.
 	flags, arguments, hasArguments := strings.Cut(line, " -- ")
 	printManifest := flags + " --dry-run=client -o yaml"
 	if hasArguments {
 		printManifest += " -- " + arguments
 	}
 
+	// "kubectl get -f -" succeeds only if the object already exists.
 	kubectl := match[1]
 	existing, err := captureWithTimeout(ctx, g.Host, printManifest+" | "+kubectl+" get -f -")
 	if err != nil || existing.ExitCode != 0 {

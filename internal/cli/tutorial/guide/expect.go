@@ -40,7 +40,7 @@ func (g *Guide) checkStep(ctx context.Context, s tutorial.Step) (*mismatch, erro
 func (g *Guide) awaitExpectations(ctx context.Context, s tutorial.Step) (*mismatch, error) {
 	timeout := checkTimeout
 	for _, e := range s.Expectations {
-		if strings.HasPrefix(e.Line, "pods ") {
+		if strings.HasPrefix(e.Line, "pods ") { // pods may have to pull images first
 			timeout = podCheckTimeout
 		}
 	}

@@ -115,7 +115,7 @@ func (g *Guide) runStep(ctx context.Context, index int) error {
 }
 
 // verifyStep waits for the checks of a step to pass, and prints its outcome. After a failure, an interactive learner
-// can check again, rerun the commands of the expanded step, or skip it.
+// can check again, rerun the commands, or skip the step. expanded is the same step with its placeholders replaced.
 func (g *Guide) verifyStep(ctx context.Context, index int, expanded tutorial.Step) error {
 	for {
 		diff, err := g.awaitExpectations(ctx, g.Lesson.Steps[index])

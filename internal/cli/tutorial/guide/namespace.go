@@ -16,7 +16,7 @@ const (
 	progressAnnotation = "minato-tutorial/done"
 )
 
-// ErrForeignNamespace is wrapped by the error for a namespace that has a lesson's name, but belongs to someone else.
+// ErrForeignNamespace means that a namespace has the lesson's name, but was not created by the tutorial.
 var ErrForeignNamespace = errors.New("already exists and is not the tutorial's")
 
 // LoadProgress reports whether the lesson's namespace exists, and returns the ID of the last finished step, or "" if
@@ -84,6 +84,7 @@ func (g *Guide) findResumeStep(ctx context.Context) (int, error) {
 		return 0, nil
 	}
 
+	// Go back if the results of finished steps no longer hold. The callback cannot return an error, so it sets err.
 	index := tutorial.ResumeIndex(g.Lesson.Steps, lastDone, func(s tutorial.Step) bool {
 		diff, checkErr := g.checkStep(ctx, s)
 		err = checkErr

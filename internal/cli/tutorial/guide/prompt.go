@@ -29,7 +29,8 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 		return actionRun, err
 	}
 
-	// If the checks already pass, the guide cannot detect that the learner runs the commands in another terminal.
+	// The guide detects that the learner has run the commands elsewhere when the checks start to pass. That is impossible
+	// if they pass already.
 	canDetectRun := diff != nil
 	if canDetectRun {
 		g.printPrompt(g.Lang.Sprintf("Enter: run it here   s: skip   q: leave   (or type it in another terminal)",
@@ -55,7 +56,7 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 		case gotInput:
 			g.printPrompt(g.Lang.Sprintf("Press Enter, s or q. Type commands in another terminal.",
 				"Enter、s、q のどれかを。コマンドは別の端末で打ちます。"))
-		case canDetectRun:
+		case canDetectRun: // no input yet, so check whether the learner has run the commands elsewhere
 			diff, err := g.checkStep(ctx, s)
 			if err != nil {
 				return actionRun, err
