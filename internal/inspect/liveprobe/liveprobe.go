@@ -224,10 +224,11 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 	if first, _ := eval.firstFailedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
 		nodePort := r.Target.AlternateNodePort
 		other, err := p.Run(ctx, Steps{Addr: nodePort.Addr(), Port: nodePort.Port(), Protocol: steps.Protocol, Tries: 1})
-		if err == nil {
-			eval.alternateNodePort = other.Tries[0]
-		} else if !errors.Is(err, errOutsideCluster) {
+		if err != nil && !errors.Is(err, errOutsideCluster) {
 			return nil, err
+		}
+		if len(other.Tries) > 0 {
+			eval.alternateNodePort = other.Tries[0]
 		}
 	}
 

@@ -385,3 +385,22 @@ func TestThePortIsClosedOnlyIfTheSocketsShowIt(t *testing.T) {
 		}
 	}
 }
+
+// noTryAtOtherNode is a Prober whose output for otherNode has no try.
+type noTryAtOtherNode struct{ network }
+
+func (n *noTryAtOtherNode) Run(ctx context.Context, s Steps) (Observations, error) {
+	if s.Addr == otherNode {
+		return Observations{}, nil
+	}
+	return n.network.Run(ctx, s)
+}
+
+func TestTheAlternateNodePortIsIgnoredIfTheProbeReportsNoTry(t *testing.T) {
+	r := delivered("node2")
+	r.Target.AlternateNodePort = netip.AddrPortFrom(otherNode, 80)
+	n := noTryAtOtherNode{network{address: outcomes(TimedOut), backends: outcomes(Connected)}}
+	if err := Probe(t.Context(), &r, &n, noService); err != nil || r.Verdict != explain.Dropped {
+		t.Errorf("got the verdict %s and %v, want dropped", r.Verdict, err)
+	}
+}
