@@ -72,7 +72,7 @@ func Parse(text string) ([]Directive, error) {
 	v.skipSpace()
 	if v.failed || v.rest != "" {
 		// Report only the position, because the text itself may contain a credential.
-		before := text[:len(text)-len(v.rest)]
+		before := strings.ReplaceAll(text[:len(text)-len(v.rest)], backslashPlaceholder, `\\`)
 		column := len(before) - strings.LastIndexByte(before, '\n')
 		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
 	}

@@ -50,6 +50,14 @@ func TestTextWithTwoReadingsIsRefused(t *testing.T) {
 	}
 }
 
+func TestAnEscapedBackslashCountsAsTwoColumns(t *testing.T) {
+	for _, text := range []string{`a bbbb "c"d;`, `a \\\\ "c"d;`} {
+		if _, err := Parse(text); err == nil || !strings.HasSuffix(err.Error(), "line 1, column 11") {
+			t.Errorf("%s: got %v, want column 11", text, err)
+		}
+	}
+}
+
 // FuzzParse: what is accepted reads the same when it is written again with quotes.
 func FuzzParse(f *testing.F) {
 	f.Add(`a "b\"" ${c}; if ($d = 'e') { f; } # g`)
