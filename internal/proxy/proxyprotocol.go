@@ -63,7 +63,7 @@ func (s *Server) proxyHeaderPolicyFor(
 	globalRanges := s.cfg.ProxyProtocol
 	if len(globalRanges) > 0 || cfg == nil || cfg.Placement == model.AtSharedAddress {
 		policy.trusted = true
-		return policy, model.PrefixesContain(globalRanges, peer)
+		return policy, model.PrefixesContain(globalRanges, peer.WithZone(""))
 	}
 
 	// Otherwise the class or Gateway decides. An ingress-nginx class that enables the protocol expects the header from

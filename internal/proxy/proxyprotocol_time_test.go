@@ -34,3 +34,12 @@ func TestTheTimeForTheHeaderOfTheProxyProtocol(t *testing.T) {
 		})
 	}
 }
+
+func TestALinkLocalBalancerMatchesTheProxyWideRanges(t *testing.T) {
+	s := &Server{cfg: Config{ProxyProtocol: []netip.Prefix{netip.MustParsePrefix("fe80::/64")}}}
+	for peer, want := range map[string]bool{"fe80::1%eth0": true, "fe80:1::1%eth0": false} {
+		if _, expected := s.proxyHeaderPolicyFor(netip.MustParseAddr(peer), nil); expected != want {
+			t.Errorf("%s: a header is expected: %t, want %t", peer, expected, want)
+		}
+	}
+}

@@ -26,7 +26,7 @@ func identifyClient(x *exchange) bool {
 	chain := x.chain
 	conn := x.in.Conn
 	x.origin = origin{
-		clientAddr: conn.Peer,
+		clientAddr: conn.Peer.WithZone(""), // an address with a zone would match no prefix
 		clientIP:   conn.PeerString,
 		scheme:     "http",
 		host:       x.in.Host,
@@ -48,7 +48,6 @@ func identifyClient(x *exchange) bool {
 		x.trustForwarded("X-Forwarded-For", chain.TrustedProxies)
 	}
 
-	x.clientAddr = x.clientAddr.WithZone("") // an address with a zone would match no prefix
 	x.allowHSTS = x.scheme == "https"
 	return false
 }

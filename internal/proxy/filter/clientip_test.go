@@ -11,7 +11,7 @@ import (
 
 func TestOnlyTrustedProxiesSayWhoTheClientIs(t *testing.T) {
 	s := &Chain{httpPort: "80"}
-	for _, text := range []string{"10.0.0.0/8", "fd00::/8"} {
+	for _, text := range []string{"10.0.0.0/8", "fd00::/8", "fe80::/10"} {
 		s.TrustedProxies = append(s.TrustedProxies, netip.MustParsePrefix(text))
 	}
 	for _, c := range []struct{ name, from, header, want string }{
@@ -19,6 +19,7 @@ func TestOnlyTrustedProxiesSayWhoTheClientIs(t *testing.T) {
 		{"nothing is said", "10.0.0.1:1", "", "10.0.0.1 http x 80"},
 		{"one proxy", "10.0.0.1:1", "X-Forwarded-For: 1.1.1.1", "1.1.1.1 http x 80"},
 		{"over IPv6", "[fd00::1]:1", "X-Forwarded-For: 2001:db8::1", "2001:db8::1 http x 80"},
+		{"a link-local proxy", "[fe80::1%eth0]:1", "X-Forwarded-For: 2001:db8::1", "2001:db8::1 http x 80"},
 		{"an address with its port", "10.0.0.1:1", "X-Forwarded-For: [2001:db8::1]:5", "2001:db8::1 http x 80"},
 		{"the client has lied to the first proxy", "10.0.0.1:1", "X-Forwarded-For: 6.6.6.6, 1.1.1.1,10.0.0.2",
 			"1.1.1.1 http x 80"},
