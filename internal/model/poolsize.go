@@ -3,6 +3,7 @@ package model
 import (
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"net/netip"
 )
 
@@ -28,17 +29,16 @@ func (p *Pool) Size(ipv6 bool) int64 {
 // addrCount returns the number of addresses in the range, capped at math.MaxInt64.
 func (r AddrRange) addrCount() int64 {
 	first, last := r.First.As16(), r.Last.As16()
-	// A range that crosses a /64 boundary counts as unlimited.
-	if [8]byte(first[:8]) != [8]byte(last[:8]) {
-		return math.MaxInt64
-	}
-
-	distance := low64Bits(last) - low64Bits(first)
-	if distance < math.MaxInt64 {
+	// Subtract the addresses as 128-bit numbers.
+	distance, borrow := bits.Sub64(low64Bits(last), low64Bits(first), 0)
+	highDistance := high64Bits(last) - high64Bits(first) - borrow
+	if highDistance == 0 && distance < math.MaxInt64 {
 		return int64(distance) + 1
 	}
 	return math.MaxInt64
 }
+
+func high64Bits(addr [16]byte) uint64 { return binary.BigEndian.Uint64(addr[:8]) }
 
 func low64Bits(addr [16]byte) uint64 { return binary.BigEndian.Uint64(addr[8:]) }
 
