@@ -46,6 +46,7 @@ func (s *containerStopper) sandboxProcDir(ctx context.Context, observed *kubecon
 		return "", errors.New("the pod has no sandbox")
 	}
 
+	// Only the verbose status has the process ID, in a JSON document under the key "info".
 	response, err := s.runtime.PodSandboxStatus(ctx, observed.SandboxStatuses[0].Id, true)
 	if err != nil {
 		return "", fmt.Errorf("read the status of the sandbox: %w", err)
@@ -75,13 +76,13 @@ func hasUnacceptedConns(procDir string) (bool, error) {
 		return false, err
 	}
 
-	//lint:ignore SA1019 as above
+	//lint:ignore SA1019 netlink would have to enter the namespace
 	sockets6, err := process.NetTCP6()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel without IPv6 does not have the file
 		return false, err
 	}
 
-	const listening = 0x0A
+	const listening = 0x0A // the kernel's TCP_LISTEN state
 	for _, s := range append(sockets, sockets6...) {
 		if s.St == listening && s.RxQueue > 0 {
 			return true, nil

@@ -19,7 +19,7 @@ import (
 )
 
 // admission decides whether a new pod may run on the node, with upstream's rules, reasons and messages
-// (pkg/kubelet/lifecycle). The scheduler does not check pods that name their node themselves.
+// (pkg/kubelet/lifecycle). The node has to check too, because a pod that sets spec.nodeName bypasses the scheduler.
 type admission struct {
 	handlers     []lifecycle.PodAdmitHandler
 	getNode      func(ctx context.Context, cached bool) (*v1.Node, error)
@@ -48,7 +48,7 @@ func (w *worker) admitPod(ctx context.Context, observed *kubecontainer.PodStatus
 		return true, nil
 	case isTerminal(w.pod.Status.Phase) || w.hasStatus:
 		return false, nil // already rejected
-	case len(observed.SandboxStatuses) > 0:
+	case len(observed.SandboxStatuses) > 0: // an earlier process has admitted and started the pod
 		w.desired.markAdmitted()
 		return true, nil
 	}
@@ -89,13 +89,14 @@ func (a *admission) checkNewPod(ctx context.Context, pod *v1.Pod) (result lifecy
 	return result, nil
 }
 
-// runHandlers runs the admission handlers and checks that pod fits on the node beside others. It returns the first
-// rejection, if any.
+// runHandlers runs the admission handlers, and checks that pod fits on the node beside the pods in others. It returns
+// the first rejection, if any.
 func (a *admission) runHandlers(
 	ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node,
 ) lifecycle.PodAdmitResult {
 	getNode := func(context.Context, bool) (*v1.Node, error) { return node, nil }
 	attributes := &lifecycle.PodAdmitAttributes{Pod: pod, OtherPods: others, Operation: lifecycle.AddOperation}
+	// Upstream's handler checks the fit. The stub and the empty callback turn off preemption and device plugins.
 	fits := lifecycle.NewPredicateAdmitHandler(getNode, lifecycle.NewAdmissionFailureHandlerStub(),
 		func(*schedulerframework.NodeInfo, *lifecycle.PodAdmitAttributes) error { return nil })
 
@@ -107,8 +108,8 @@ func (a *admission) runHandlers(
 	return lifecycle.PodAdmitResult{Admit: true}
 }
 
-// checkResize returns why the node cannot allocate the new resources of a running pod. The reason is empty if the
-// resize fits.
+// checkResize returns why the node cannot allocate the new resources of a running pod: Infeasible if it never can, or
+// Deferred if it may later. The reason is empty if the resize fits.
 func (a *admission) checkResize(ctx context.Context, want *v1.Pod) (reason, message string, err error) {
 	if isStatic(want) {
 		return v1.PodReasonInfeasible, "In-place resize of static-pods is not supported", nil

@@ -53,7 +53,8 @@ func newAllocation(pod *v1.Pod, actuated map[string]v1.ResourceRequirements) *al
 	return a
 }
 
-// applyTo returns the pod with the allocated resources in its spec, or pod itself if it has them already.
+// applyTo returns a copy of pod with the allocated resources in its spec. It returns pod itself if the spec already has
+// these resources, or if a is nil.
 func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 	if a == nil {
 		return pod
@@ -83,7 +84,8 @@ func (a *allocation) applyTo(pod *v1.Pod) *v1.Pod {
 // loadAllocation reads the allocation that an earlier process saved, or infers it if there is none.
 func (r *podResizer) loadAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	data, err := os.ReadFile(r.allocationFile)
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(data) == 0) { // earlier versions did not sync the file
+	// An empty file counts as missing. Earlier versions did not fsync the file, so a crash could leave it empty.
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(data) == 0) {
 		return r.inferAllocation(pod, observed)
 	}
 
@@ -99,25 +101,25 @@ func (r *podResizer) loadAllocation(pod *v1.Pod, observed *kubecontainer.PodStat
 	return nil
 }
 
-// inferAllocation derives the allocation of a pod that has no saved one from its running containers. Such a pod was
-// never resized, or the resize was requested while minato was down. If it is running, it had no pod-level resources,
-// and its cgroup matches the allocation.
+// inferAllocation sets the allocation of a pod that has no saved one. The spec may have changed while minato was down,
+// so a running container counts with the resources that it was created with.
 func (r *podResizer) inferAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	a := newAllocation(pod, nil)
 	for _, s := range observed.ActiveContainerStatuses {
 		_, allocated := a.Containers[s.Name]
 		if allocated && s.State == kubecontainer.ContainerStateRunning && s.Resources != nil {
 			a.Containers[s.Name] = withCreatedResources(s.Resources, a.Containers[s.Name])
-			a.Pod = nil
+			a.Pod = nil // a pod that started with pod-level resources would have a saved allocation
 		}
 	}
 
+	// Pod-level resources cannot be read back from the containers later, so save them now.
 	if a.Pod != nil {
 		return r.saveAllocation(a)
 	}
 
 	r.allocation.Store(a)
-	r.actuated = podResources(a.applyTo(pod))
+	r.actuated = podResources(a.applyTo(pod)) // no resize was applied, so the pod's cgroup needs no update
 	return nil
 }
 

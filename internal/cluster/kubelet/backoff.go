@@ -31,11 +31,12 @@ type restartBackOff struct {
 // tryRestart reports whether the container may restart after its last instance exited, and when the restart is due. If
 // it may, tryRestart records the restart and increases the delay.
 func (b *restartBackOff) tryRestart(last *kubecontainer.Status) (due time.Time, ok bool) {
+	// Convert the exit time only once per instance, so that a later change of the system clock cannot move it.
 	if last.ID != b.lastExitedID {
 		b.lastExitedID = last.ID
 		b.exitedAt = toMonotonic(last.FinishedAt)
 	}
-	if b.exitedAt.Sub(b.restartedAt) > 2*maxBackOff {
+	if b.exitedAt.Sub(b.restartedAt) > 2*maxBackOff { // the instance ran long enough to reset the back-off
 		b.delay = 0
 	}
 

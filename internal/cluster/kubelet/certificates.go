@@ -44,6 +44,7 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 			informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.FieldSelector = field + "=" + node }))
 	}
 
+	// The issuer and its two watches start on first use, when a pod asks for a certificate.
 	c.issuer = sync.OnceValue(func() podcertificate.Manager {
 		requests := factoryForNode("spec.nodeName").Certificates().V1().PodCertificateRequests()
 		nodes := factoryForNode("metadata.name").Core().V1().Nodes()

@@ -60,6 +60,7 @@ func (g *podConfigGenerator) containerConfig(ctx context.Context, pod *v1.Pod, c
 		return nil, err
 	}
 
+	// A PersistentVolume can name a group that a process must be in to access it.
 	for _, v := range sandbox.volumes {
 		if v.GID != 0 {
 			security.SupplementalGroups = append(security.SupplementalGroups, v.GID)
@@ -71,6 +72,7 @@ func (g *podConfigGenerator) containerConfig(ctx context.Context, pod *v1.Pod, c
 		return nil, err
 	}
 
+	// An environment variable can take its value from a file in one of the pod's volumes.
 	src.FileValue = func(volume, path, key string) (string, error) {
 		return volumes.ReadEnvFileValue(sandbox.volumes[volume], path, key)
 	}
@@ -153,8 +155,7 @@ func shareTargetPIDNamespace(
 	return nil
 }
 
-// nextAttempt returns the number of the next instance of a container, starting at 0. If the runtime no longer has an
-// instance, the log files show the last number.
+// nextAttempt returns the attempt number for the next instance of a container; the first instance has number 0.
 func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus) (int, error) {
 	s := status.FindContainerStatusByName(c.Name)
 	switch {
@@ -165,6 +166,7 @@ func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *k
 		return s.RestartCount + 1, nil
 	}
 
+	// The runtime has no instance, but earlier ones may have left logs named N.log. Continue after the highest N.
 	entries, err := os.ReadDir(filepath.Join(g.runtime.logDir(identityOfPod(pod)), c.Name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
@@ -194,6 +196,7 @@ func (g *podConfigGenerator) containerMounts(pod *v1.Pod, c *v1.Container, attem
 		mounts = append(mounts, mount)
 	}
 
+	// Generate /etc/hosts, unless the container mounts its own or the pod has no address.
 	if !mountsHostsFile && (len(sandbox.ips) > 0 || pod.Spec.HostNetwork) {
 		file, err := g.writeHosts(pod, sandbox.ips)
 		if err != nil {
@@ -206,6 +209,7 @@ func (g *podConfigGenerator) containerMounts(pod *v1.Pod, c *v1.Container, attem
 		return mounts, nil
 	}
 
+	// The container may run as any user, so make the file world-writable. Chmod undoes the effect of the umask.
 	file := filepath.Join(g.volumes.PodDir(pod.UID), "containers", c.Name, strconv.Itoa(attempt))
 	err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750), os.WriteFile(file, nil, 0o666), os.Chmod(file, 0o666))
 	if err != nil {
@@ -242,6 +246,7 @@ func (g *podConfigGenerator) volumeMount(pod *v1.Pod, c *v1.Container, index int
 		}
 	}
 
+	// The runtime mounts an image volume itself, and also resolves its subPath.
 	if image, ok := sandbox.imageVolumeIDs[m.Name]; ok {
 		mount.Image = &cri.ImageSpec{Image: image}
 		mount.ImageSubPath = subPath

@@ -37,6 +37,7 @@ func (d *desiredPod) update(pod *v1.Pod) {
 	} else {
 		d.latest = pod
 	}
+	// Interrupt the sync of a deleted pod, so that a slow step such as an image pull does not delay its termination.
 	if d.cancelSync != nil && (pod == nil || pod.DeletionTimestamp != nil) {
 		d.cancelSync()
 	}
@@ -89,9 +90,9 @@ func (d *desiredPod) interruptSync(ctx context.Context) {
 	}
 }
 
-// isAdmitted reports whether the pod was admitted, by this or an earlier process, and so uses resources of the node.
-// Only admitted pods have a start time. A pod that is gone from the API no longer counts, because its replacement may
-// arrive before the cleanup has finished.
+// isAdmitted reports whether the pod was admitted, and so uses resources of the node. A start time in the status shows
+// that this or an earlier process admitted the pod. A pod that is gone from the API no longer counts, because its
+// replacement may arrive before the cleanup has finished.
 func (d *desiredPod) isAdmitted() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

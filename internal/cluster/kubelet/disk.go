@@ -75,6 +75,7 @@ func (d podDisk) deleteWrittenFiles(pod *v1.Pod, observed *kubecontainer.PodStat
 func (d podDisk) pruneOldInstances(ctx context.Context, id podIdentity, observed *kubecontainer.PodStatus) error {
 	var errs []error
 	instanceCount := make(map[string]int)
+	// The statuses are sorted newest first, so a count of 1 marks the newest instance of a container.
 	for _, s := range observed.ContainerStatuses {
 		instanceCount[s.Name]++
 		switch {
@@ -86,7 +87,7 @@ func (d podDisk) pruneOldInstances(ctx context.Context, id podIdentity, observed
 	}
 
 	for i, s := range observed.SandboxStatuses {
-		if i == 0 || isSandboxReady(s) {
+		if i == 0 || isSandboxReady(s) { // the first sandbox is the newest, which is always kept
 			continue
 		}
 
@@ -112,6 +113,7 @@ func (d podDisk) removeOldLogs(id podIdentity, newest *kubecontainer.Status) err
 		}
 
 		for _, file := range files {
+			// Each file name starts with the attempt number, as in "3", "3.log" or "3.log.20240101-120000".
 			number, _, _ := strings.Cut(file.Name(), ".")
 			if attempt, err := strconv.Atoi(number); err == nil && attempt < newest.RestartCount-1 {
 				errs = append(errs, os.RemoveAll(filepath.Join(dir, file.Name())))
@@ -192,7 +194,7 @@ func (d podDisk) measurePod(ctx context.Context, pod *v1.Pod) (stats.PodStats, e
 		used, err := measureDir(d.volumes.Path(pod, spec))
 		errs = append(errs, err)
 		podStats.VolumeStats = append(podStats.VolumeStats, stats.VolumeStats{Name: spec.Name, FsStats: *used})
-		if spec.EmptyDir.Medium == v1.StorageMediumDefault {
+		if spec.EmptyDir.Medium == v1.StorageMediumDefault { // a volume in memory takes no disk space
 			total += *used.UsedBytes
 		}
 	}

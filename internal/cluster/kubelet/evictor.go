@@ -33,8 +33,8 @@ const (
 	// layerRemovalTimeout is how long to wait for containerd, which frees disk space some time after removing a container.
 	layerRemovalTimeout = 10 * time.Second
 	// maxEvictionThreshold caps the free space, in bytes, below which pods are evicted. Upstream's thresholds are
-	// percentages, which suit a dedicated disk. A large disk may be full of the user's own files, which is no reason to
-	// evict pods.
+	// percentages, which suit a dedicated disk. On a large disk that the user's own files fill, they would evict pods
+	// while plenty of space is left.
 	maxEvictionThreshold = 2 << 30
 )
 
@@ -72,6 +72,7 @@ func NewEvictor(dir string, images eviction.ImageGC, log *slog.Logger) (*Evictor
 	return newEvictor(func() *stats.FsStats { return diskStats(dir) }, images, log)
 }
 
+// newEvictor sets up upstream's eviction manager with absolute thresholds, computed from the size of the disk.
 func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, log *slog.Logger) (*Evictor, error) {
 	disk := readDiskStats()
 	if disk == nil {
@@ -87,7 +88,8 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 	}
 
 	var thresholds []evictionapi.Threshold
-	for signal, minFree := range map[evictionapi.Signal]uint64{ // eviction.DefaultEvictionHard
+	// The percentages are upstream's defaults (eviction.DefaultEvictionHard).
+	for signal, minFree := range map[evictionapi.Signal]uint64{
 		evictionapi.SignalNodeFsAvailable:  thresholdBytes(10),
 		evictionapi.SignalImageFsAvailable: e.minFreeBytes,
 		evictionapi.SignalNodeFsInodesFree: e.minFreeInodes,
@@ -100,8 +102,9 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 	}
 
 	config := eviction.Config{PressureTransitionPeriod: pressureTransitionDelay, Thresholds: thresholds}
+	const enforceStorageLimits = true
 	e.manager, e.handler = eviction.NewManager(diskSummary{e}, config, e.evictPod, images, e, nodeEvents{e},
-		&v1.ObjectReference{}, clock.RealClock{}, true)
+		&v1.ObjectReference{}, clock.RealClock{}, enforceStorageLimits)
 	return e, nil
 }
 
@@ -160,6 +163,7 @@ func (e *Evictor) isBelowThreshold(disk *stats.FsStats) bool {
 
 // evictPod is the eviction manager's callback. It passes the eviction on to the pod's worker.
 func (e *Evictor) evictPod(pod *v1.Pod, _ bool, _ *int64, updateStatus func(*v1.PodStatus)) error {
+	// The manager passes the reason for the eviction only through updateStatus, so apply that to a copy.
 	status := pod.Status.DeepCopy()
 	updateStatus(status)
 
@@ -225,7 +229,7 @@ func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 	summary := &stats.Summary{Node: stats.NodeStats{
 		Fs:               disk,
 		Runtime:          &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
-		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}},
+		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}}, // or the manager logs an error
 	}}
 
 	limitsCheckDue := !time.Now().Before(s.nextStorageCheckAt)

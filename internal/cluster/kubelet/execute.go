@@ -19,9 +19,9 @@ import (
 // w.starts.waiting.
 func (w *worker) executePlan(
 	ctx context.Context, observed *kubecontainer.PodStatus, plan podActions,
-) (retryDelay time.Duration,
-	err error) {
+) (retryDelay time.Duration, err error) {
 	if plan.killPod {
+		// Unless a new sandbox replaces the old one, the pod has finished and nothing is left to do.
 		if err := w.killPod(ctx, observed, plan); err != nil || !plan.createSandbox {
 			return 0, err
 		}
@@ -50,6 +50,7 @@ func (w *worker) executePlan(
 		if wait > 0 {
 			retryDelay = shorterDelay(retryDelay, wait)
 		}
+		// An init container that cannot start blocks the containers after it. A sidecar does not.
 		if !started && start.init && !podutil.IsRestartableInitContainer(start.container) {
 			break
 		}
@@ -85,7 +86,8 @@ func (w *worker) killPod(ctx context.Context, observed *kubecontainer.PodStatus,
 	return nil
 }
 
-// ensureSandbox returns the pod's sandbox, creating it if the plan asks for that.
+// ensureSandbox returns the pod's sandbox. If the plan asks for a new one, it creates the pod's cgroup and the sandbox,
+// and reports the pod's new IPs. A failure is also recorded as an Event.
 func (w *worker) ensureSandbox(
 	ctx context.Context, observed *kubecontainer.PodStatus, plan podActions,
 ) (podSandbox, error) {
@@ -107,7 +109,8 @@ func (w *worker) ensureSandbox(
 		status:  observed,
 	}
 	if !plan.createSandbox {
-		// A resize has not been applied yet, but a container that starts now may already need the higher limits.
+		// Keep the existing sandbox. If a resize is unfinished, a container that starts now gets its new resources at once,
+		// so the pod's cgroup needs the higher limits first.
 		if w.resizer.needsLimitsUpdate(w.pod) {
 			if err := w.resizer.raiseLimits(w.pod); err != nil {
 				w.log.Warn("raising the pod's cgroup limits failed", "pod", w.id, "error", err)
@@ -118,7 +121,7 @@ func (w *worker) ensureSandbox(
 
 	ctx = context.WithoutCancel(ctx) // never leave a sandbox half created
 	if err := w.resizer.setLimits(w.pod); err != nil {
-		w.sandboxFailed.Store(true)
+		w.sandboxFailed.Store(true) // makes startCheck test whether the node can start any pod
 		return fail(events.FailedToCreatePodContainer, "unable to ensure pod container exists", err)
 	}
 
@@ -136,7 +139,7 @@ func (w *worker) ensureSandbox(
 	markHostNetwork(response.GetStatus())
 	sandbox.ips = sandboxIPs(response.GetStatus())
 
-	// Report the address now: pulling images may take long.
+	// Report the pod's IPs now, because pulling images may take long. The new sandbox has no containers yet.
 	updated := *observed
 	updated.IPs = sandbox.ips
 	updated.SandboxStatuses = []*cri.PodSandboxStatus{response.GetStatus()}

@@ -31,7 +31,7 @@ type runtimeWatcher struct {
 
 	exited          wake.Signal
 	mu              sync.Mutex
-	fastRelistUntil time.Time // the runtime's list may lag behind a reported exit until this time
+	fastRelistUntil time.Time // until this time, the runtime's list may still miss a reported exit
 }
 
 // run calls onPodChanged for each pod whose sandboxes or containers change, until ctx is done.
@@ -54,6 +54,7 @@ func (w *runtimeWatcher) run(ctx context.Context) {
 			previous = current
 		}
 
+		// Polling can slow down while followExits reports the exits, unless the last list failed.
 		exitsReported := w.watchExits != nil && err == nil
 		select {
 		case <-ctx.Done():

@@ -84,12 +84,13 @@ func (r *hookRunner) runHTTPHook(ctx context.Context, pod *v1.Pod, c *v1.Contain
 		return err
 	}
 
+	// The server speaks plain HTTP. Retry without the credentials, which must not be sent unencrypted.
 	retry := request.Clone(ctx)
 	retry.URL.Scheme = "http"
 	retry.Header.Del("Authorization")
 	response, retryErr := client.Do(retry)
 	if retryErr != nil {
-		return err
+		return err // report why the original request failed
 	}
 
 	r.recorder.Event(pod, v1.EventTypeWarning, "LifecycleHTTPFallback",
@@ -97,8 +98,8 @@ func (r *hookRunner) runHTTPHook(ctx context.Context, pod *v1.Pod, c *v1.Contain
 	return drainBody(response)
 }
 
-// drainBody reads a short response to its end and closes it, as upstream does. A handler may send its headers before it
-// has done its work.
+// drainBody reads a short response to its end and closes it, as upstream does. This waits for a hook's handler that
+// sends its headers before it has finished its work.
 func drainBody(response *http.Response) error {
 	const limit = 10 << 10
 	if response.ContentLength <= limit {

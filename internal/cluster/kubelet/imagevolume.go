@@ -41,7 +41,8 @@ func (s *containerStarter) pullImageVolumes(ctx context.Context, pod *v1.Pod, c 
 			continue
 		}
 
-		standIn := *c // attributes Events and back-off to the container
+		// ensureImage takes a container. Pass a copy of c with the volume's image, so that the Events name c.
+		standIn := *c
 		standIn.Image = v.Image.Reference
 		standIn.ImagePullPolicy = v.Image.PullPolicy
 		id, err := s.images.ensureImage(ctx, pod, &standIn, sandbox)

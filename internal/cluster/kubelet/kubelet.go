@@ -67,8 +67,8 @@ type Config struct {
 	Images  internalapi.ImageManagerService
 	// Registries, optional, are the runtime's settings for mirrors and private CAs.
 	Registries Registries
-	// WatchExits, optional, calls exited with the ID of each container that exits, and returns when its connection breaks:
-	// see containerd.Daemon. Without it, an exit is noticed within a second.
+	// WatchExits, optional, calls exited with the ID of each container that exits (see containerd.Daemon). It returns when
+	// its connection to the runtime breaks. If WatchExits is nil, polling notices an exit within a second.
 	WatchExits func(ctx context.Context, exited func(id string)) error
 
 	// WaitPodWithdrawn, optional, blocks until no node sends new connections to a terminating pod. It returns at once for
@@ -149,7 +149,8 @@ func New(cfg Config) (*Kubelet, error) {
 	}
 	node := newNodeUpdater(cfg, capacity, recorder)
 
-	// A static pod waits until the previous pod of the same name is gone, so a worker's exit wakes the static pods.
+	// A static pod cannot start while an older pod of the same name has a worker. So each worker that exits signals
+	// mirrors.changed, which makes staticPods.run try again.
 	pods := &podWorkers{onWorkerExit: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
 	admission.getNode = node.getNode
 	admission.admittedPods = pods.admittedPods
@@ -358,6 +359,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	}
 
 	wg.Wait()
+	// The loops have returned, so no new worker starts. Wait for the workers, then stop the services that they use.
 	k.pods.running.Wait()
 	k.pods.services.monitor.Stop()
 	k.pods.services.certificates.stop()
@@ -371,6 +373,7 @@ func (k *Kubelet) serveHTTPS(ctx context.Context, listener net.Listener) {
 		k.cfg.Log.Error("cannot create the folder for pod logs", "error", err)
 	}
 
+	// The server needs the pods and their usage statistics behind one interface.
 	pods := struct {
 		*podWorkers
 		*usageStats
@@ -424,9 +427,11 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 
 	watching.Go(func() { informer.RunWithContext(ctx) })
 	if cache.WaitForCacheSync(ctx.Done(), registration.HasSynced) {
-		close(k.mirrors.synced)
+		close(k.mirrors.synced) // lets staticPods.run start the static pods
+
+		// A pod without a worker counts as an orphan, so wait until the static pods have their workers too.
 		select {
-		case <-k.staticPods.started: // by now static pods are known
+		case <-k.staticPods.started:
 			k.pods.removeOrphans(ctx)
 		case <-ctx.Done():
 		}

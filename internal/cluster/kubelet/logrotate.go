@@ -68,8 +68,9 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 		return err
 	}
 
+	// Name the rotated file after the current time, but make it sort last even if the clock was set back.
 	timestamp := time.Now().UTC().Truncate(time.Second)
-	for _, name := range rotated { // the new name must sort last even if the clock was set back
+	for _, name := range rotated {
 		if previous, err := time.Parse(logSuffixLayout, filepath.Ext(name)); err == nil && !timestamp.After(previous) {
 			timestamp = previous.Add(time.Second)
 		}
@@ -82,7 +83,7 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 		return fmt.Errorf("reopen the log of container %s: %w", c.GetMetadata().GetName(), err)
 	}
 
-	// The file that was just rotated and the new log also count towards maxLogFiles.
+	// Remove the oldest files. Two of the maxLogFiles are not in rotated: the file just renamed and the new log.
 	excess := max(0, len(rotated)-(maxLogFiles-2))
 	for _, old := range rotated[:excess] {
 		err = errors.Join(err, os.Remove(old))

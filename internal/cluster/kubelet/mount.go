@@ -30,19 +30,21 @@ type podVolumes struct {
 	syncedPod     *v1.Pod // the version of the pod whose labels and annotations the volumes contain
 }
 
-// sync sets up the pod's volumes and refreshes them periodically, or at once if they are stale. If writing them fails
-// during a refresh, the old contents stay and sync tries again soon.
+// sync sets up the pod's volumes, and refreshes them when they are due. stale forces a refresh; it means that a
+// ConfigMap or Secret of the pod has changed.
 func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus, stale bool) error {
+	// Earlier versions of minato kept Secrets on disk. They can only move to tmpfs while no container uses them.
 	if !slices.ContainsFunc(observed.ContainerStatuses, mayBeRunning) {
 		removed, err := v.RemoveSecretsOnDisk(pod)
 		if removed {
-			v.mounted = nil
+			v.mounted = nil // forces the setup below
 		}
 		if err != nil {
 			return err
 		}
 	}
 
+	// Downward API volumes can contain the pod's labels and annotations.
 	podChanged := v.syncedPod == nil ||
 		!maps.Equal(v.syncedPod.Labels, pod.Labels) ||
 		!maps.Equal(v.syncedPod.Annotations, pod.Annotations)
@@ -64,6 +66,7 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontai
 		if v.mounted == nil {
 			return fmt.Errorf("volumes: %w", err)
 		}
+		// Only a refresh failed. The pod can run with the old contents, so just try again soon.
 		v.nextRefreshAt = time.Now().Add(minRetryDelay)
 		return nil
 	}

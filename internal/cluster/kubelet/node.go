@@ -114,7 +114,7 @@ func (n *nodeUpdater) run(ctx context.Context) {
 		switch {
 		case err != nil && ctx.Err() == nil:
 			n.log.Warn("updating the Node failed; trying again", "error", err)
-		case err == nil && !leaseStarted:
+		case err == nil && !leaseStarted: // the first success: the Node exists now, so it can own the Lease
 			leaseStarted = true
 			close(n.registered)
 			go func() { // waited for below
@@ -197,6 +197,7 @@ func (n *nodeUpdater) syncOnce(ctx context.Context) (*v1.Node, error) {
 		return nil, fmt.Errorf("node %s: %w", n.name, err)
 	}
 
+	// The status is a subresource and needs its own patch, so patch the labels and pod CIDRs first.
 	wanted := node.DeepCopy()
 	n.setLabelsAndPodCIDRs(wanted)
 	if !apiequality.Semantic.DeepEqual(node, wanted) {
@@ -249,8 +250,8 @@ func (n *nodeUpdater) patchNode(ctx context.Context, from, to *v1.Node, subresou
 	return node, nil
 }
 
-// mergePatch returns the strategic merge patch that changes one object into another. It contains only the differences,
-// so it keeps what others write.
+// mergePatch returns the strategic merge patch that changes one object into another. The patch contains only the
+// differences, so it does not overwrite fields that other clients have set.
 func mergePatch[T any](from, to *T) ([]byte, error) {
 	before, err := json.Marshal(from)
 	if err != nil {

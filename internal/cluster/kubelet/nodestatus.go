@@ -49,7 +49,7 @@ func machineCapacity() (v1.ResourceList, error) {
 	}, nil
 }
 
-// fillStatus updates s with the node's current state. It keeps extended resources that others have added to the
+// fillStatus updates s with the node's current state. It keeps extended resources that other clients have added to the
 // capacity, and makes them allocatable.
 func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 	capacity := make(v1.ResourceList)
@@ -66,7 +66,7 @@ func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 	s.DaemonEndpoints.KubeletEndpoint.Port = Port
 	s.NodeInfo = n.nodeInfo(ctx)
 
-	runtimeStatus, err := n.runtime.Status(ctx, false)
+	runtimeStatus, err := n.runtime.Status(ctx, false) // an error makes the node NotReady below
 	s.Features = nil
 	if f := runtimeStatus.GetFeatures(); f != nil { // nil before containerd 2.0
 		s.Features = &v1.NodeFeatures{SupplementalGroupsPolicy: &f.SupplementalGroupsPolicy}
@@ -75,7 +75,7 @@ func (n *nodeUpdater) fillStatus(ctx context.Context, s *v1.NodeStatus) {
 		s.Images = nodeImages(images)
 	}
 
-	// Pods are never evicted for memory or processes, so there is never such pressure.
+	// minato never evicts pods for lack of memory or PIDs, so these two pressure conditions are always false.
 	setCondition(s, v1.NodeMemoryPressure, v1.ConditionFalse, "KubeletHasSufficientMemory",
 		"kubelet has sufficient memory available")
 	if n.hasDiskPressure() {

@@ -55,7 +55,7 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 		s := response.GetStatus()
 		markHostNetwork(s)
 		status.SandboxStatuses = append(status.SandboxStatuses, s)
-		if i == 0 && isSandboxReady(s) {
+		if i == 0 && isSandboxReady(s) { // only the newest sandbox has the pod's current IPs
 			status.IPs = sandboxIPs(s)
 		}
 	}
@@ -76,6 +76,7 @@ func (r *nodeRuntime) readPodStatus(ctx context.Context, pod podIdentity) (*kube
 
 		s := convertContainerStatus(ctx, r, response.GetStatus())
 		status.ContainerStatuses = append(status.ContainerStatuses, s)
+		// A container counts as active if it belongs to the newest sandbox.
 		if len(sandboxes) > 0 && container.PodSandboxId == sandboxes[0].Id {
 			status.ActiveContainerStatuses = append(status.ActiveContainerStatuses, s)
 		}
@@ -148,6 +149,7 @@ func convertContainerStatus(ctx context.Context, runtime internalapi.RuntimeServ
 	status.ExitCode = int(s.ExitCode)
 	status.FinishedAt = time.Unix(0, s.FinishedAt)
 	status.Message = terminationMessage(ctx, runtime, s)
+	// Put the runtime's own message, if there is one, before the container's termination message.
 	if s.Message != "" && status.Message != "" {
 		status.Message = s.Message + ": " + status.Message
 	} else {
@@ -174,6 +176,7 @@ func terminationMessage(ctx context.Context, runtime internalapi.RuntimeService,
 	fallback := s.Annotations[annotationMessagePolicy] == string(v1.TerminationMessageFallbackToLogsOnError) &&
 		s.ExitCode != 0
 
+	// The termination message file is a mount, so read it through its path on the host.
 	messagePath := s.Annotations[annotationMessagePath]
 	for _, mount := range s.Mounts {
 		if messagePath == "" || mount.ContainerPath != messagePath {

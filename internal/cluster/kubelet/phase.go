@@ -37,15 +37,15 @@ func podPhase(pod *v1.Pod, statuses []v1.ContainerStatus, stopped, initialized b
 	switch {
 	case counts.failedInit:
 		return v1.PodFailed
-	case stopped && counts.running == 0:
+	case stopped && counts.running == 0: // the pod was stopped for good, whatever its restart policy says
 		return counts.terminalPhase()
 	case initializing || counts.waiting > 0:
 		return v1.PodPending
 	case counts.running > 0 && counts.unknown == 0:
 		return v1.PodRunning
-	case counts.running == 0 && counts.stopped > 0 && counts.unknown == 0:
+	case counts.running == 0 && counts.stopped > 0 && counts.unknown == 0: // every container has exited
 		if counts.stopped != counts.stoppedPermanently {
-			return v1.PodRunning // about to restart
+			return v1.PodRunning // at least one container will be restarted
 		}
 		return counts.terminalPhase()
 	}
@@ -61,17 +61,18 @@ func (p *phaseCounts) terminalPhase() v1.PodPhase {
 	return v1.PodFailed
 }
 
+// addInitContainer counts an init container that is not a sidecar. It is pending until it has succeeded.
 func (p *phaseCounts) addInitContainer(pod *v1.Pod, c *v1.Container, s *v1.ContainerStatus) {
 	termination := lastTermination(s)
 	switch {
-	case termination == nil:
+	case termination == nil: // not started yet, or still running
 		p.pendingInit++
 	case termination.ExitCode != 0 && !podutil.ContainerShouldRestart(*c, pod.Spec, termination.ExitCode):
 		p.failedInit = true
 	case s.State.Waiting != nil && termination.ExitCode == 0:
-		p.pendingInit++ // runs once more, in a new sandbox
+		p.pendingInit++ // it has succeeded before, but has to run again in a new sandbox
 	case termination.ExitCode != 0:
-		p.pendingInit++
+		p.pendingInit++ // it has failed and will be restarted
 	}
 }
 
@@ -90,6 +91,7 @@ func (p *phaseCounts) addSidecar(s *v1.ContainerStatus) {
 	}
 }
 
+// addRegularContainer counts a container by its state. A container that waits for a restart counts as stopped.
 func (p *phaseCounts) addRegularContainer(pod *v1.Pod, c *v1.Container, s *v1.ContainerStatus) {
 	termination := lastTermination(s)
 	switch {

@@ -60,6 +60,7 @@ type probeStateFunc func(containerID string) (probe.State, bool)
 // planPod computes the actions for a pod that is not being deleted (computePodActions of pkg/kubelet/kuberuntime). It
 // is a pure function; the worker handles back-off.
 func planPod(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc) podActions {
+	// A new sandbox is needed if the pod has no usable one. Whatever is left of the old one is killed first.
 	create, attempt, sandboxID, _ := runtimeutil.PodSandboxChanged(pod, status)
 	a := podActions{createSandbox: create, killPod: create, sandboxID: sandboxID, attempt: attempt}
 	if create {
@@ -100,6 +101,7 @@ func startsRegularContainer(starts []startAction) bool {
 // planSandbox plans the actions for a pod without a usable sandbox. The pod starts from the beginning, unless it has
 // already finished.
 func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
+	// An attempt above 0 means that the pod had a sandbox before. If it also had containers, it must not run again.
 	if pod.Spec.RestartPolicy == v1.RestartPolicyNever && a.attempt != 0 && len(status.ContainerStatuses) != 0 {
 		a.createSandbox = false
 		return
@@ -114,10 +116,12 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
 		start = append(start, startAction{container: c})
 	}
 
+	// Every container has already succeeded, so the pod has finished.
 	if len(start) == 0 && anyRegularContainerExists(pod, status) {
 		a.createSandbox = false
 		return
 	}
+	// Start only the first init container. Later syncs start the remaining containers.
 	if len(pod.Spec.InitContainers) > 0 {
 		a.start = []startAction{{container: &pod.Spec.InitContainers[0], init: true}}
 		return
@@ -163,6 +167,7 @@ func planEphemeralContainers(pod *v1.Pod, status *kubecontainer.PodStatus, a *po
 func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus, probes probeStateFunc,
 	a *podActions) (keep bool) {
 	s := status.FindContainerStatusByName(c.Name)
+	// The container is not running: start it, unless it has exited and its restart policy forbids a restart.
 	if s == nil || s.State != kubecontainer.ContainerStateRunning {
 		if !kubecontainer.ShouldContainerBeRestarted(klog.Logger{}, c, pod, status) {
 			return false
@@ -176,6 +181,7 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 	}
 
 	message, reason, specChanged := reasonToKill(c, s, probes, "Container")
+	// The container is healthy and unchanged. It keeps running, unless a resize requires a restart.
 	if message == "" {
 		differs, needsRestart := needsResize(pod, c, s)
 		if differs && !needsRestart {
@@ -188,6 +194,7 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		specChanged = true
 	}
 
+	// The container is killed. After a failed probe, its restart policy decides whether it starts again.
 	if specChanged || policyAllowsRestart(pod, c) {
 		message += ", will be restarted"
 		a.start = append(a.start, startAction{container: c})
@@ -198,11 +205,10 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 }
 
 // reasonToKill returns why a running container has to be killed: its spec has changed, or a probe has failed. The
-// message is empty if the container may keep running.
+// message starts with kind, such as "Init container". It is empty if the container may keep running.
 func reasonToKill(
 	c *v1.Container, s *kubecontainer.Status, probes probeStateFunc, kind string,
-) (message string, reason killReason,
-	specChanged bool) {
+) (message string, reason killReason, specChanged bool) {
 	if s.Hash != kubecontainer.HashContainer(c) {
 		return fmt.Sprintf("%s %s definition changed", kind, c.Name), killReasonOther, true
 	}
@@ -235,32 +241,35 @@ func planInitContainers(
 	}
 
 	initialized = wasInitialized(pod, status)
-	progressKnown := initialized // whether it is known which init container starts next
-	var startIndexes []int
+	progressKnown := initialized // whether we know how far initialization has progressed
+	var startIndexes []int       // the init containers to start, last one first
 	last := len(pod.Spec.InitContainers) - 1
 	for i := last; i >= 0; i-- {
 		c := &pod.Spec.InitContainers[i]
 		sidecar := podutil.IsRestartableInitContainer(c)
 		s := status.FindContainerStatusByName(c.Name)
 		if s == nil {
+			// The container does not exist. If initialization is already past it, only a sidecar has to run again.
 			if progressKnown && sidecar {
 				startIndexes = append(startIndexes, i)
 			}
 			continue
 		}
 
+		// Initialization is past this container, so it has completed. Only sidecars still need attention.
 		if progressKnown && !sidecar {
 			continue
 		}
 
 		restart, done := planInitContainer(pod, c, s, status, probes, a)
-		if a.killPod {
+		if a.killPod { // the container has failed and may not be restarted
 			return false
 		}
 		if restart {
 			startIndexes = append(startIndexes, i)
 		}
 
+		// This is the last init container that exists. Once it is done, the next one may start.
 		if !progressKnown && done {
 			if i == last {
 				initialized = true
@@ -271,7 +280,7 @@ func planInitContainers(
 		progressKnown = true
 	}
 
-	if !progressKnown {
+	if !progressKnown { // no init container exists yet
 		startIndexes = []int{0}
 	}
 
@@ -282,20 +291,21 @@ func planInitContainers(
 }
 
 // planInitContainer plans the actions for an existing init container. It reports whether the container has to restart,
-// and whether it is done, so that the next one may start.
+// and whether it is done, so that the next one may start. A sidecar is done once it has started. If the container has
+// failed and may not be restarted, planInitContainer sets a.killPod.
 func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, status *kubecontainer.PodStatus,
 	probes probeStateFunc, a *podActions) (restart, done bool) {
 	sidecar := podutil.IsRestartableInitContainer(c)
 	switch s.State {
-	case kubecontainer.ContainerStateCreated:
+	case kubecontainer.ContainerStateCreated: // created, but never started
 		return true, false
 	case kubecontainer.ContainerStateRunning:
 		if !sidecar {
-			return false, false
+			return false, false // wait for it to exit
 		}
 
 		state, probed := probes(s.ID.ID)
-		done = probed && state.Started // regardless of liveness
+		done = probed && state.Started // a started sidecar unblocks the next container even if its liveness probe fails
 
 		message, reason, _ := reasonToKill(c, s, probes, "Init container")
 		differs, needsRestart := needsResize(pod, c, s)
@@ -305,6 +315,8 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 			a.resize = append(a.resize, resizeAction{container: c, status: s})
 		}
 
+		// Keep the sidecar if there is no reason to kill it. Until it has started, it is killed only for a failed startup
+		// probe.
 		if message == "" || (!done && reason != killReasonStartupProbe) {
 			return false, done
 		}
@@ -313,7 +325,7 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		return true, done
 	case kubecontainer.ContainerStateExited:
 		if sidecar {
-			return true, false
+			return true, false // a sidecar is always restarted
 		}
 		if s.ExitCode == 0 {
 			return false, true

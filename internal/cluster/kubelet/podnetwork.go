@@ -22,9 +22,10 @@ type PodNetwork struct {
 func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNetwork, error) {
 	runtime := k.watcher.runtime
 	id := podIdentity{namespace: namespace, name: name}
+	// Select the sandbox by node, namespace and name. The pod's UID is not known here, so drop its empty label.
 	labels := runtime.podLabels(id)
 	for key, value := range labels {
-		if value == "" { // the UID is not known here
+		if value == "" {
 			delete(labels, key)
 		}
 	}
@@ -40,6 +41,7 @@ func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNe
 		return PodNetwork{}, fmt.Errorf("pod %s does not run on %s", id, runtime.node)
 	}
 
+	// Only the verbose status has the process ID, in a JSON document under the key "info".
 	status, err := runtime.PodSandboxStatus(ctx, sandboxes[0].Id, true)
 	if err != nil {
 		return PodNetwork{}, fmt.Errorf("read the sandbox of pod %s: %w", id, err)

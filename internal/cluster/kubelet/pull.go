@@ -98,6 +98,7 @@ func (p *imagePuller) ensureImage(ctx context.Context, pod *v1.Pod, c *v1.Contai
 			c.Image, err)
 	}
 
+	// ParseImageName defaults the tag to "latest". Add that tag to a name that has neither a tag nor a digest.
 	name := c.Image
 	if digest == "" && !strings.HasSuffix(name, ":"+tag) {
 		name += ":" + tag
@@ -162,7 +163,9 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 
 		message := status.Convert(err).Message()
 		if status.Code(err) == codes.NotFound && p.registries != nil {
-			last := auths[len(auths)-1] // a pull secret has only a name and a password
+			// err comes from the last credentials, so diagnose with those. For an anonymous pull, last is nil and the
+			// getters return "". A pull secret has only a name and a password.
+			last := auths[len(auths)-1]
 			login := authn.Basic{Username: last.GetUsername(), Password: last.GetPassword()}
 			message = p.registries.Diagnose(ctx, name, login, message)
 		}
@@ -170,6 +173,7 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		p.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
 			fmt.Sprintf("Failed to pull image %q: %s", c.Image, message))
 		p.recordFailure(key, reasonErrImagePull+": "+message)
+		// Retry soon. That attempt runs into the back-off above, which changes the reason to ImagePullBackOff.
 		retryAt := time.Now().Add(pullBackOffStatusDelay)
 		return "", &startError{reason: reasonErrImagePull, message: message, retryAt: retryAt}
 	}

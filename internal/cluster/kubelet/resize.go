@@ -60,14 +60,13 @@ type podCgroups struct {
 	readUsage func(path string) (cgroup.Usage, error)
 }
 
-// updateAllocation allocates the resources that the spec asks for if the node has them
-// (handlePodResourcesResize of pkg/kubelet/allocation). It returns how long to wait before the next attempt; 0 means
-// that none is needed.
+// updateAllocation allocates the resources that the spec of want asks for, if the node has them. Otherwise it records
+// the resize as pending (handlePodResourcesResize of pkg/kubelet/allocation). It returns how long to wait before the
+// next attempt; 0 means that none is needed.
 func (r *podResizer) updateAllocation(
 	ctx context.Context, want *v1.Pod, observed *kubecontainer.PodStatus,
-) (time.Duration,
-	error) {
-	if r.allocation.Load() == nil {
+) (time.Duration, error) {
+	if r.allocation.Load() == nil { // the first sync of this pod in this process
 		if err := r.loadAllocation(want, observed); err != nil {
 			return 0, err
 		}
@@ -75,6 +74,7 @@ func (r *podResizer) updateAllocation(
 	}
 
 	current := r.allocation.Load()
+	// applyTo returns the same pointer if the spec equals the allocation, so no resize was requested.
 	if current.applyTo(want) == want {
 		r.pending = nil
 		return 0, nil
@@ -85,7 +85,7 @@ func (r *podResizer) updateAllocation(
 		return 0, err
 	}
 
-	if reason == "" {
+	if reason == "" { // the resize fits; actuateResize applies it later
 		if err := r.saveAllocation(newAllocation(want, current.Actuated)); err != nil {
 			return 0, err
 		}
@@ -95,6 +95,7 @@ func (r *podResizer) updateAllocation(
 		return 0, nil
 	}
 
+	// The resize does not fit. Record an Event only once for each generation and reason.
 	pending := &pendingResize{reason: reason, message: message, generation: want.Generation}
 	newlyPending := r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation
 	if newlyPending {
@@ -132,8 +133,8 @@ func (r *podResizer) setLimits(pod *v1.Pod) error {
 	return nil
 }
 
-// raiseLimits raises those limits of the pod's cgroup that are below the allocated resources. This has to happen before
-// its containers get more.
+// raiseLimits raises those limits of the pod's cgroup that are below the allocated resources. The pod's cgroup caps its
+// containers, so it has to grow before they do.
 func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 	current, err := r.cgroups.getLimits(r.cgroup)
 	if err != nil {
@@ -149,9 +150,10 @@ func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 // pkg/kubelet/kuberuntime). A failure shows in the pod's status. It returns the delay until the next attempt, or 0 on
 // success.
 func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []resizeAction) time.Duration {
-	// After startup, the limits of the pod's cgroup are unknown. They are most likely correct, so no Event is recorded.
+	// If only the limits of the pod's cgroup are unknown, as after startup, no resize is going on and no Event is due.
 	skipEvent := r.actuated == nil && len(resizes) == 0 && r.failure == ""
 
+	// The pod's cgroup caps its containers. So raise its limits before the containers change, and lower them after.
 	err := r.checkMemoryLimits(pod, resizes)
 	if err == nil {
 		err = r.raiseLimits(pod)
@@ -173,7 +175,7 @@ func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []r
 		return 0
 	}
 
-	if r.failure != err.Error() {
+	if r.failure != err.Error() { // do not repeat the Event for the same error
 		r.recorder.Event(pod, v1.EventTypeWarning, events.ResizeError,
 			events.PodResizeErrorMsg(klog.Logger{}, pod, pod.Generation, err.Error()))
 	}
@@ -191,6 +193,7 @@ func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, resizes 
 			return err
 		}
 
+		// Other goroutines read the allocation, so record the container's new resources in a copy.
 		next := *r.allocation.Load()
 		next.Actuated = maps.Clone(next.Actuated)
 		if next.Actuated == nil {
@@ -215,6 +218,7 @@ func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) erro
 	}
 
 	var errs []error
+	// Only a limit that is new or lower than before needs a check. A limit of 0 means "unlimited".
 	limit := podLimits(pod).Memory
 	lowersPodLimit := limit > 0 && (current.Memory <= 0 || limit < current.Memory)
 	if lowersPodLimit {
@@ -288,7 +292,8 @@ func (r statusReport) isResizeInProgress() bool {
 		}
 	}
 
-	if r.actuated == nil { // unknown: keep what was reported before
+	// The resources of the pod's cgroup are unknown, so keep the previous condition, or report a failed resize.
+	if r.actuated == nil {
 		_, before := podutil.GetPodConditionFromList(r.old.Conditions, v1.PodResizeInProgress)
 		return before != nil || r.resize.failure != ""
 	}

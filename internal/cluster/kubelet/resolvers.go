@@ -30,11 +30,12 @@ type podDNSConfigurer struct {
 	nodeIsHost       bool
 }
 
-// GetPodDNS returns the DNS settings of a pod.
+// GetPodDNS returns the DNS settings of a pod. If the pod uses the host's name servers, they are replaced by servers
+// that the pod can reach.
 func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSConfig, error) {
 	upstream := *r.upstream
 	if _, err := os.Stat(upstream.ResolverConfig); errors.Is(err, fs.ErrNotExist) {
-		upstream.ResolverConfig = os.DevNull // may be a symlink to a file that DHCP has not written yet
+		upstream.ResolverConfig = os.DevNull // the path may be a symlink to a file that DHCP has not written yet
 	}
 
 	config, err := upstream.GetPodDNS(ctx, pod)
@@ -46,7 +47,7 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 
 	hostServers := readNameservers(upstream.ResolverConfig)
 	if len(hostServers) > 0 && pod.Spec.HostNetwork && r.nodeIsHost {
-		return config, nil // the pod shares the loopback of the host
+		return config, nil // the pod shares the host's loopback, so it can reach all the host's servers
 	}
 
 	var servers []string
@@ -57,6 +58,7 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 		servers = append(servers, podConfig.Nameservers...)
 	}
 
+	// Replace upstream's list, without duplicates and within the limit on name servers.
 	config.Servers = nil
 	for _, s := range servers {
 		if !slices.Contains(config.Servers, s) && len(config.Servers) < validation.MaxDNSNameservers {

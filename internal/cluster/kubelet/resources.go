@@ -19,10 +19,12 @@ import (
 	"minato/internal/cluster/kubelet/cgroup"
 )
 
-// podLimits returns the limits of the pod's own cgroup, which its containers share. Without them, all pods would have
-// the same weight, whatever they request.
+// podLimits returns the limits of the pod's own cgroup, which its containers share. Without these limits, all pods
+// would have the same CPU weight, whatever they request.
 func podLimits(pod *v1.Pod) cgroup.Limits {
-	c := cm.ResourceConfigForPod(pod, true, cm.QuotaPeriod, false, kubeletconfig.NoneMemoryReservationPolicy)
+	const enforceCPULimits, memoryQoS = true, false
+	c := cm.ResourceConfigForPod(pod, enforceCPULimits, cm.QuotaPeriod, memoryQoS,
+		kubeletconfig.NoneMemoryReservationPolicy)
 	l := cgroup.Limits{CPUShares: cm.MinShares, CPUPeriod: cm.QuotaPeriod}
 	if c.CPUShares != nil {
 		l.CPUShares = *c.CPUShares
@@ -172,6 +174,7 @@ func needsResize(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs
 	}
 
 	wanted := containerResources(pod, c)
+	// compare checks one request or limit. If it differs, compare sets the results differs and restart.
 	compare := func(list v1.ResourceList, name v1.ResourceName, current *resource.Quantity) {
 		want := lookupQuantity(list, name)
 		bothUnset := want == nil && current == nil

@@ -119,7 +119,8 @@ func podSelector(uid types.UID) map[string]string {
 	return map[string]string{kubelettypes.KubernetesPodUIDLabel: string(uid)}
 }
 
-// podFingerprints returns, for each pod of the node, the states of its sandboxes and containers as one string.
+// podFingerprints returns a string for each pod of the node, made of the IDs and states of its sandboxes and
+// containers. Comparing it with an earlier one shows whether the pod has changed.
 func (r *nodeRuntime) podFingerprints(ctx context.Context) (map[types.UID]string, error) {
 	sandboxes, err := r.listNodeSandboxes(ctx)
 	if err != nil {
@@ -166,8 +167,7 @@ func (r *nodeRuntime) stopSandboxes(ctx context.Context, status *kubecontainer.P
 // not an error.
 func (r *nodeRuntime) execInContainer(
 	ctx context.Context, id string, command []string, timeout time.Duration,
-) (output []byte,
-	code int, err error) {
+) (output []byte, code int, err error) {
 	stdout, stderr, err := r.ExecSync(ctx, id, command, timeout)
 	output = append(stdout, stderr...)
 

@@ -61,7 +61,8 @@ func (g *podConfigGenerator) sandboxConfig(
 	maps.Copy(config.Labels, g.runtime.podLabels(identityOfPod(pod)))
 	maps.Copy(config.Annotations, pod.Annotations)
 
-	// These annotations override the pod's own: a pod must not be able to choose another node's network.
+	// The CNI plugin chooses the network by these two annotations. Override any values that the pod has set, so that it
+	// cannot join another node's network.
 	config.Annotations[cni.AnnotationNode] = g.runtime.node
 	delete(config.Annotations, cni.AnnotationHostNetwork)
 	config.PortMappings = portMappings(pod)
@@ -78,7 +79,7 @@ func (g *podConfigGenerator) sandboxConfig(
 }
 
 // kernelHostname returns the hostname that the runtime sets in a sandbox. It is empty for a pod in the machine's own
-// network: such a pod also shares the UTS namespace, so the runtime refuses to set one.
+// network namespace. Such a pod also shares the machine's hostname, so the runtime refuses to set another.
 func (g *podConfigGenerator) kernelHostname(pod *v1.Pod) (string, error) {
 	switch {
 	case pod.Spec.HostNetwork && g.nodeIsHost:

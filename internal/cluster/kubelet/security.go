@@ -161,6 +161,7 @@ func (g *podConfigGenerator) seccompProfile(pod *v1.Pod, c *v1.Container) (*cri.
 	case profile.Type == v1.SeccompProfileTypeRuntimeDefault:
 		return &cri.SecurityProfile{ProfileType: cri.SecurityProfile_RuntimeDefault}, nil
 	case profile.LocalhostProfile != nil:
+		// Cleaning the name as an absolute path removes any "..", so the path stays inside seccompDir.
 		path := filepath.Join(g.seccompDir, filepath.Clean("/"+*profile.LocalhostProfile))
 		return &cri.SecurityProfile{ProfileType: cri.SecurityProfile_Localhost, LocalhostRef: path}, nil
 	}

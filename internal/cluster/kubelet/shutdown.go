@@ -116,6 +116,7 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 		return nil, err
 	}
 
+	// Without the API, Events cannot be recorded. Discard them, and pass hook failures to s.Warn instead.
 	noEvents := &recorder{EventRecorderLogger: &record.FakeRecorder{}}
 	stopper := &containerStopper{
 		runtime:  runtime,
@@ -137,6 +138,7 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 			continue
 		}
 
+		// Rebuild the pod from the container's labels and the parts of the spec that its worker saved on disk.
 		pod := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: id.namespace, Name: id.name, UID: id.uid}}
 		podDir := volumes.Volumes{Dir: podsDir(s.StateDir)}.PodDir(id.uid)
 		pod.Spec, err = loadStopSpec(podDir)

@@ -37,6 +37,7 @@ func (s *podSources) forPod(ctx context.Context, pod *v1.Pod, ips []string) (env
 		return env.Sources{}, err
 	}
 
+	// Every pod gets environment variables for the Service of the API server, default/kubernetes.
 	if pod.Namespace != v1.NamespaceDefault {
 		if kubernetes, err := s.services.Services(v1.NamespaceDefault).Get("kubernetes"); err == nil {
 			services = append(services, kubernetes)

@@ -85,6 +85,7 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 		return 0, false
 	}
 
+	// After a failed start, wait for the back-off to expire, unless the container's spec has changed since.
 	hash := kubecontainer.HashContainer(c)
 	state, isWaiting := s.waiting[c.Name]
 	if isWaiting && state.hash == hash && time.Now().Before(state.retryAt) {
@@ -100,6 +101,7 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 		return 0, true
 	}
 
+	// The start failed. Remember why, for the pod's status, and when to try again.
 	var startErr *startError
 	if !errors.As(err, &startErr) {
 		startErr = &startError{reason: reasonRunError, message: err.Error()}
@@ -158,6 +160,7 @@ func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *
 		return nil
 	}
 
+	// A new image or new resources reset the back-off.
 	backOff := s.restarts[c.Name]
 	spec := c.Image + " " + c.Resources.String()
 	if backOff == nil || backOff.spec != spec {
@@ -202,7 +205,7 @@ func (s *containerStarter) startContainer(ctx context.Context, pod *v1.Pod, c *v
 		return &startError{reason: reasonPostStartError, message: ctx.Err().Error()}
 	}
 
-	// The Event leaves out the output, which may contain secrets.
+	// The postStart hook failed, so kill the container. The Event leaves out the output, which may contain secrets.
 	s.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedPostStartHook, "PostStartHook failed")
 	kill := killAction{
 		id:        kubecontainer.ContainerID{Type: runtimeName, ID: id},
@@ -249,8 +252,9 @@ func (s *containerStarter) createAndStart(ctx context.Context, pod *v1.Pod, c *v
 	return id, nil
 }
 
-// reportFailure records an Event about a container that could not be started, and returns err as a *startError. The
-// Event leaves out the container ID, so that Events with the same cause are aggregated.
+// reportFailure records an Event about a container that could not be started, and returns err as a *startError with the
+// given reason. For an image error, which is a *startError already, reason is empty and the Event shows only the
+// error's own reason. The container's ID, if given, is replaced by its name, so that repeated Events are aggregated.
 func (s *containerStarter) reportFailure(pod *v1.Pod, c *v1.Container, id string, err error, reason string) error {
 	var startErr *startError
 	if !errors.As(err, &startErr) {

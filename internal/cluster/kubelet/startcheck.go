@@ -27,8 +27,8 @@ import (
 const (
 	startCheckInterval   = 3 * time.Second
 	runtimeStatusTimeout = 10 * time.Second
-	// minTrialInterval is the pause after a successful trial. Without it, a broken pod that keeps failing would trigger
-	// one trial after another.
+	// minTrialInterval is the pause after a trial sandbox has started successfully. Without the pause, a broken pod that
+	// keeps failing would trigger one trial sandbox after another.
 	minTrialInterval = 30 * time.Second
 	// labelTrial marks a trial sandbox with the name of its node. Such a sandbox has no labelNode, so it is never mistaken
 	// for a pod.
@@ -43,7 +43,8 @@ type startCheck struct {
 	nextTrialAt                  time.Time
 }
 
-// check returns why no pod can start, or nil.
+// check returns why no pod can start, or nil. If a pod's sandbox has failed, it starts a trial sandbox to find out
+// whether the node is at fault.
 func (c *startCheck) check(ctx context.Context) error {
 	if err := c.checkPrerequisites(ctx); err != nil {
 		return err
@@ -58,7 +59,7 @@ func (c *startCheck) check(ctx context.Context) error {
 	}
 
 	if err := c.runTrial(ctx); err != nil {
-		c.sandboxFailed.Store(true)
+		c.sandboxFailed.Store(true) // repeat the trial at every check until it succeeds
 		return err
 	}
 	c.nextTrialAt = time.Now().Add(minTrialInterval)
@@ -77,11 +78,12 @@ func (k *Kubelet) runStartChecks(ctx context.Context) {
 		runTrial:           trial.run,
 		sandboxFailed:      &k.pods.services.sandboxFailed,
 	}
-	if err := trial.remove(ctx); err != nil { // a crashed process may have left a trial sandbox
+	// A crashed process may have left a trial sandbox. If removing it fails, request a trial, which tries again.
+	if err := trial.remove(ctx); err != nil {
 		c.sandboxFailed.Store(true)
 	}
 
-	var broken bool
+	var broken bool // the last check failed; only the first failure in a row is logged
 	for ctx.Err() == nil {
 		err := c.check(ctx)
 		if err != nil && !broken && ctx.Err() == nil {
@@ -97,6 +99,7 @@ func (k *Kubelet) runStartChecks(ctx context.Context) {
 // checkPrerequisites returns an error if something that every pod needs is missing: the runtime, disk space, a binary
 // or a writable directory. It writes nothing, so it does not wear out SD cards.
 func (cfg *Config) checkPrerequisites(ctx context.Context) error {
+	// This timeout is extended while this process is busy, so that a slow machine is not mistaken for a hung runtime.
 	ctx, cancel := busy.WithTimeout(ctx, runtimeStatusTimeout, os.Getpid())
 	defer cancel()
 

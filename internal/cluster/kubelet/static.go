@@ -70,6 +70,7 @@ func (s *staticPods) run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
+	// mirrors.changed wakes the loop below, so it also serves as the signal for changed manifests.
 	watching.Go(func() {
 		if err := manifests.Watch(ctx, s.dir, s.mirrors.changed.Notify); err != nil {
 			s.log.Warn("cannot watch the static pod manifests; reading them periodically", "error", err, "period",
@@ -93,7 +94,7 @@ func (s *staticPods) run(ctx context.Context) {
 
 		if !syncedOnce {
 			syncedOnce = true
-			close(s.started)
+			close(s.started) // lets Kubelet.watchPods look for orphaned pods
 		}
 
 		select {
@@ -111,6 +112,8 @@ func (s *staticPods) sync(ctx context.Context) error {
 	}
 
 	mirrors := s.mirrors.snapshot()
+	// Stop each pod whose manifest was removed or changed; a changed manifest has a new UID. Forget the pod once its
+	// worker has exited.
 	for name, pod := range s.running {
 		want := s.wanted[name]
 		outdated := want == nil || want.UID != pod.UID
@@ -125,12 +128,14 @@ func (s *staticPods) sync(ctx context.Context) error {
 		}
 	}
 
+	// Accept a new pod only once no other pod has its name.
 	for name, pod := range s.wanted {
 		if s.running[name] == nil && !s.workers.hasPodNamed(name) {
 			s.running[name] = pod
 		}
 	}
 
+	// Pass each pod to its worker, which starts the worker if necessary.
 	for name, pod := range s.running {
 		if !s.terminating[pod.UID] {
 			s.workers.updatePod(ctx, identityOfPod(pod), withMirrorStatus(pod, mirrors[name]))
@@ -204,7 +209,7 @@ func (s *staticPods) syncMirrors(ctx context.Context, mirrors map[types.Namespac
 			continue // a pod of an earlier process is still being removed
 		}
 		if pod != nil && s.terminating[pod.UID] {
-			continue
+			continue // keep the mirror pod until its static pod has stopped
 		}
 
 		obsolete := pod == nil || mirror.DeletionTimestamp != nil || !isMirrorOf(mirror, pod)
@@ -215,6 +220,7 @@ func (s *staticPods) syncMirrors(ctx context.Context, mirrors map[types.Namespac
 		}
 	}
 
+	// The Node owns the mirror pods, so they can only be created once it is registered.
 	node := s.node.lastWritten.Load()
 	for name, pod := range s.running {
 		if mirrors[name] == nil && !s.terminating[pod.UID] && node != nil {
@@ -259,7 +265,7 @@ func (s *staticPods) createMirror(ctx context.Context, pod *v1.Pod, node *v1.Nod
 	case err == nil, apierrors.IsAlreadyExists(err):
 		return nil
 	case apierrors.IsInvalid(err), apierrors.IsForbidden(err), apierrors.IsNotFound(err):
-		// for example because the namespace does not exist
+		// This happens, for example, if the namespace does not exist.
 		s.log.Warn("the API rejected the mirror pod; the static pod runs without one", "pod", formatPod(pod),
 			"error", err)
 		return nil

@@ -78,7 +78,7 @@ func (u *usageStats) containerCgroup(pod *v1.Pod, c *v1.ContainerStatus) string 
 }
 
 // Summary returns the usage of the node and its pods from the last samples, and samples pods that have none yet. The
-// usage of a virtual node is the sum of its pods, because it shares the machine with others.
+// usage of a node is the sum of its pods, because several nodes can share the machine.
 func (u *usageStats) Summary() stats.Summary {
 	pods := u.pods.Pods()
 	slices.SortFunc(pods, func(a, b *v1.Pod) int {
@@ -105,6 +105,7 @@ func (u *usageStats) Summary() stats.Summary {
 		node.RSS += sample.RSS
 		node.PageFaults += sample.PageFaults
 		node.MajorPageFaults += sample.MajorPageFaults
+		// The node's sum is only as fresh as its oldest sample.
 		if sample.SampledAt.Before(node.SampledAt) {
 			node.SampledAt = sample.SampledAt
 		}

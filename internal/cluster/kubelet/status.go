@@ -82,6 +82,7 @@ func (r statusReport) computeStatus() v1.PodStatus {
 		s.Phase = r.old.Phase // a terminal phase is final
 	}
 
+	// If the node has failed the pod, report why. Otherwise the old reason and message last as long as the phase.
 	if r.failure != nil {
 		s.Phase = v1.PodFailed
 		s.Reason = r.failure.reason
@@ -107,6 +108,7 @@ func (r statusReport) setConditions(s *v1.PodStatus) {
 		}
 	}
 
+	// An eviction adds the DisruptionTarget condition, and later statuses keep it.
 	if r.failure != nil && r.failure.disruption != nil {
 		s.Conditions = append(s.Conditions, *r.failure.disruption)
 	} else if c := disruptionCondition(&r.old); c != nil {
@@ -138,7 +140,8 @@ func (r statusReport) setConditions(s *v1.PodStatus) {
 
 		c.LastTransitionTime = metav1.Now()
 		_, old := podutil.GetPodConditionFromList(r.old.Conditions, c.Type)
-		// A time in the future is not kept, because controllers count minReadySeconds from it.
+		// Keep the transition time while the status is unchanged. But replace a time in the future: controllers count
+		// minReadySeconds from it, and would wait too long.
 		if old != nil && old.Status == c.Status && old.LastTransitionTime.Unix() <= c.LastTransitionTime.Unix() {
 			c.LastTransitionTime = old.LastTransitionTime
 		}
@@ -278,10 +281,11 @@ func (r statusReport) containerStatus(
 	}
 
 	status := instanceStatus(instances[0])
-	if old != nil && old.RestartCount > status.RestartCount {
+	if old != nil && old.RestartCount > status.RestartCount { // the count must never decrease
 		status.RestartCount = old.RestartCount
 	}
 
+	// The last termination is that of the previous instance. If the runtime has removed it, use the old status.
 	switch {
 	case len(instances) > 1:
 		status.LastTerminationState = instanceStatus(instances[1]).State
@@ -313,6 +317,7 @@ func (r statusReport) missingContainerStatus(
 		status.State.Waiting.Reason = reasonPodInitializing
 	}
 
+	// Carry over what the old status knows about earlier instances.
 	if old != nil {
 		if old.State.Terminated != nil {
 			status = *old
@@ -322,7 +327,7 @@ func (r statusReport) missingContainerStatus(
 		}
 
 		if old.State.Running != nil && status.LastTerminationState.Terminated == nil {
-			// The container did run, so the pod must not fall back to Pending.
+			// The running container has vanished. Record a termination, so that the pod does not fall back to Pending.
 			status.LastTerminationState.Terminated = unknownTermination(
 				"The container could not be located when the pod was deleted.  The container used to be Running")
 			if r.pod.DeletionTimestamp == nil {
@@ -333,12 +338,15 @@ func (r statusReport) missingContainerStatus(
 
 	nonSidecarInit := kind == kindInit && !podutil.IsRestartableInitContainer(spec)
 	switch {
+	// A regular container exists, so this init container must have completed before it was removed.
 	case nonSidecarInit && status.State.Waiting != nil && anyRegularContainerExists(r.pod, r.observed):
 		status.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{
 			Reason:  "Completed",
 			Message: "Unable to get init container status from container runtime and pod has been initialized, treat it as exited normally",
 		}}
 		return status
+	// The pod has stopped, so report the container as terminated. It stays waiting only if an init container kept it from
+	// ever starting.
 	case r.stopped && status.State.Terminated == nil && !r.isBlockedByInit(spec.Name):
 		status.State = v1.ContainerState{Terminated: unknownTermination(
 			"The container could not be located when the pod was terminated")}
@@ -359,6 +367,7 @@ func (r statusReport) isBlockedByInit(name string) bool {
 			return false
 		}
 		s := r.observed.FindContainerStatusByName(c.Name)
+		// An earlier init container blocks until it has succeeded. A sidecar blocks only if it does not exist.
 		if !hasSucceeded(s) && (s == nil || !podutil.IsRestartableInitContainer(c)) {
 			return true
 		}
@@ -384,6 +393,7 @@ func (r statusReport) withWaitingReason(
 	if !ok {
 		return status
 	}
+	// The recorded reason is outdated if the container has completed, or will not be restarted.
 	if kind == kindInit && hasSucceeded(r.observed.FindContainerStatusByName(spec.Name)) {
 		return status
 	}

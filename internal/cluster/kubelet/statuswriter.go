@@ -180,8 +180,9 @@ func (w *statusWriter) nextQueued() *statusEntry {
 	return nil
 }
 
-// writeStatus patches a pod if the status in the API differs from the wanted one. After a patch, the pod stays queued,
-// to compare again: the node controller, for example, may have written the same conditions meanwhile.
+// writeStatus patches a pod if its status in the API differs from the wanted one, and dequeues it otherwise. After a
+// patch the pod stays queued, so that the next call compares again. Another writer, such as the node controller, may
+// have changed the same conditions meanwhile.
 func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) error {
 	w.mu.Lock()
 	id := entry.id
@@ -214,18 +215,21 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 	}
 
 	entry.observePod(patched)
+	// An unchanged resource version means that the API found nothing to change. Treat the sent status as stored, or the
+	// same patch would be sent forever.
 	if entry.version == versionBefore {
-		entry.inAPI = sent // the patch changed nothing, so both statuses mean the same
+		entry.inAPI = sent
 	}
 	return nil
 }
 
 // statusPatch returns a patch from one pod status to another, or nil if they are equal. The patch holds only the
-// differences, so it keeps what others write. It includes the UID, so it fails for another pod of the same name.
+// differences, so it keeps the fields of other writers. It includes the UID, so it fails for another pod of the same
+// name.
 func statusPatch(object types.UID, from, to v1.PodStatus) ([]byte, error) {
 	patch, err := mergePatch(&v1.Pod{Status: from}, &v1.Pod{Status: to})
 	if err != nil || string(patch) == "{}" {
 		return nil, err
 	}
-	return fmt.Appendf(nil, `{"metadata":{"uid":%q},%s`, object, patch[1:]), nil
+	return fmt.Appendf(nil, `{"metadata":{"uid":%q},%s`, object, patch[1:]), nil // [1:] drops the patch's own "{"
 }

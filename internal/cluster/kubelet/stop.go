@@ -57,14 +57,14 @@ type containerStopper struct {
 	onHookFailed func(pod *v1.Pod, failure string) // optional: receives the failure message, which the Event omits
 }
 
-// remainingGrace returns the grace period that a pod has left. It is shorter than grace if the deletion began before
-// this process: the containers have already had a part of it.
+// remainingGrace returns how much of the grace period a pod has left. This is less than grace only if the pod was
+// deleted before this process started, because its containers have then already used a part of it.
 func (s *containerStopper) remainingGrace(pod *v1.Pod, grace time.Duration) time.Duration {
 	if pod.DeletionTimestamp == nil {
 		return grace
 	}
 
-	requestedAt := pod.DeletionTimestamp.Add(-grace) // has a resolution of one second
+	requestedAt := pod.DeletionTimestamp.Add(-grace) // DeletionTimestamp is the end of the grace period, in whole seconds
 	if !requestedAt.Before(s.startedAt.Truncate(time.Second)) {
 		return grace
 	}
@@ -99,6 +99,7 @@ func (s *containerStopper) stopContainer(ctx context.Context, pod *v1.Pod, kill 
 		}
 	}
 
+	// The hook and the wait count against the grace period, but the container still gets at least minGracePeriod.
 	remaining = max(remaining-time.Since(start), minGracePeriod).Round(time.Second)
 	err := s.runtime.StopContainer(ctx, kill.id.ID, int64(remaining.Seconds()))
 	if err != nil && !crierrors.IsNotFound(err) {
@@ -149,6 +150,7 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, obser
 		return
 	}
 
+	// After startup, the data planes may still have the state of an earlier process. Wait once for them to catch up.
 	s.dataplaneSyncOnce.Do(func() {
 		if s.waitDataplaneSynced == nil {
 			return
@@ -167,7 +169,8 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, obser
 		s.recorder.Event(pod, v1.EventTypeWarning, "EndpointsNotWithdrawn",
 			fmt.Sprintf("Stopped after %v although not every node has withdrawn the pod's endpoints: %v", timeout, err))
 	}
-	if !pod.Spec.HostNetwork { // with hostNetwork, the listeners of other processes would count too
+	// Let the pod accept its queued connections. With hostNetwork, those of other processes would count too, so skip it.
+	if !pod.Spec.HostNetwork {
 		s.waitAccepted(waitCtx, observed)
 	}
 }
@@ -184,7 +187,7 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 		}
 
 		spec := kubecontainer.GetContainerSpec(pod, c.Name)
-		if spec == nil {
+		if spec == nil { // for example in an orphaned pod, whose spec is unknown
 			spec = &v1.Container{Name: c.Name}
 		}
 		kill := killAction{id: c.ID, container: spec, reason: killReasonOther}
@@ -201,6 +204,8 @@ func (s *containerStopper) stopAll(ctx context.Context, pod *v1.Pod, status *kub
 		close(regularDone)
 	})
 
+	// Chain the sidecars. All run their preStop hooks at once, but each gets its stop signal only after the sidecar that
+	// follows it in the spec has stopped. The last sidecar waits for the regular containers.
 	previousDone := regularDone
 	for _, c := range slices.Backward(pod.Spec.InitContainers) {
 		if kill, ok := sidecars[c.Name]; ok {

@@ -17,7 +17,7 @@ import (
 // terminatePod cleans up a deleted pod. It stops the containers within their grace period, removes the network, deletes
 // the API object and removes the files. It can be retried after an error.
 func (w *worker) terminatePod(ctx context.Context) error {
-	if w.pod == nil { // an orphan that only the runtime has
+	if w.pod == nil { // only the runtime has this pod, so build a minimal one from its identity
 		w.pod = &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: w.id.namespace, Name: w.id.name, UID: w.id.uid}}
 	}
 
@@ -39,7 +39,7 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if isAnythingRunning(observed) { // started in the meantime
+	if isAnythingRunning(observed) { // a container or sandbox has started in the meantime
 		return errors.New("some containers are still running")
 	}
 
@@ -85,6 +85,7 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 
 		seconds, shortened := w.refreshGracePeriod()
 		if shortened {
+			// stopAll still waits with the old grace period, so send a second stop request with the shorter one.
 			for _, s := range observed.ContainerStatuses {
 				earlyStops.Go(func() { w.runtime.StopContainer(ctx, s.ID.ID, seconds) }) // stopAll reports errors
 			}

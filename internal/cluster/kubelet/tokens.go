@@ -16,8 +16,8 @@ import (
 
 const (
 	tokenTimeout = 10 * time.Second
-	// maxTokenClockSkew is how far in the future a token may have been issued, as happens when the clock is set back.
-	// The API refuses tokens beyond that.
+	// maxTokenClockSkew is how far in the future a token's issue time may be before the API refuses the token. Such a time
+	// occurs when the clock is set back.
 	maxTokenClockSkew = time.Minute
 	tokenMaxAge       = 24 * time.Hour
 )
@@ -38,8 +38,7 @@ func newTokenCache(client kubernetes.Interface) *tokenCache {
 // valid.
 func (t *tokenCache) getToken(
 	namespace, account string, request *authenticationv1.TokenRequest,
-) (*authenticationv1.TokenRequest,
-	error) {
+) (*authenticationv1.TokenRequest, error) {
 	uid := request.Spec.BoundObjectRef.UID
 	key := fmt.Sprintf("%s/%s %q %d", namespace, account, request.Spec.Audiences, expirationSeconds(request))
 

@@ -163,8 +163,8 @@ func (w *worker) syncUnlessPaused(ctx context.Context) (next time.Duration, err 
 	return next, err
 }
 
-// refreshPod loads the latest version of the pod and reports whether it has to terminate. known is false until the API
-// has answered; the worker must not touch the pod before then.
+// refreshPod loads the latest version of the pod into w.apiPod and w.pod, and reports whether the pod has to terminate.
+// known is false until the worker has received the pod or its deletion; until then, it must not act.
 func (w *worker) refreshPod() (known, terminating bool) {
 	pod, gone := w.desired.get()
 	if pod != nil {
@@ -193,6 +193,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 		return 0, err
 	}
 
+	// From here on, work with the allocated resources, which differ from the spec while a resize is pending.
 	w.pod = w.resizer.allocation.Load().applyTo(w.apiPod)
 	w.updateProbes(observed)
 	w.starts.clearWaitingOfRunning(observed)
@@ -203,6 +204,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 		return 0, w.finishPod(ctx, observed, cause)
 	}
 
+	// Save the hooks and the grace period once, so that `minato down` can stop the pod without the API.
 	if !w.stopSpecSaved {
 		err := saveStopSpec(w.volumes.PodDir(w.id.uid), w.pod)
 		w.stopSpecSaved = err == nil
@@ -222,6 +224,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 	w.starts.retryLoadedImages(w.pod, w.desired.takeLoadedImages())
 	plan := planPod(w.pod, observed, w.monitor.State)
 	plan.updatePodLimits = !plan.killPod && w.resizer.needsLimitsUpdate(w.pod)
+	// A resize has failed recently, so leave it out of the plan until its retry is due.
 	if wait := time.Until(w.resizer.retryAt); wait > 0 {
 		plan.resize = nil
 		plan.updatePodLimits = false
@@ -233,6 +236,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 		next = shorterDelay(next, resizeDelay)
 	}
 
+	// The runtime's state may have changed. Read and report it again, even if this sync was canceled meanwhile.
 	if plan.hasChanges() || err != nil {
 		after, observeErr := w.observePod(context.WithoutCancel(ctx))
 		if observeErr != nil {
@@ -268,8 +272,8 @@ func (w *worker) nextSyncDelay(next time.Duration) time.Duration {
 	return next
 }
 
-// activeDuration returns how long the pod has been on the node. A start time in the future does not extend its
-// deadline.
+// activeDuration returns how long the pod has been on the node. It uses the monotonic clock too, so that setting the
+// system clock back does not extend the pod's deadline.
 func (w *worker) activeDuration() time.Duration {
 	if w.startedAt.IsZero() {
 		w.startedAt = toMonotonic(w.status.StartTime.Time)
@@ -358,9 +362,10 @@ func mayBeRunning(s *kubecontainer.Status) bool {
 	return s.State == kubecontainer.ContainerStateRunning || s.State == kubecontainer.ContainerStateUnknown
 }
 
-// killContainers stops the pod's containers. The runtime writes to the disk to stop a container, which fails on a full
-// disk. So the files of an evicted pod, which would be removed anyway, are deleted repeatedly until its containers have
-// stopped.
+// killContainers stops the pod's containers; an evicted pod gets only evictionGracePeriod.
+//
+// The runtime writes to the disk to stop a container, which fails on a full disk. So while an evicted pod is stopping,
+// killContainers keeps deleting the pod's files, which would be removed anyway.
 func (w *worker) killContainers(ctx context.Context, observed *kubecontainer.PodStatus, cause *failureCause) error {
 	if cause == nil || cause.reason != eviction.Reason {
 		return w.stopper.stopAll(ctx, w.pod, observed)
@@ -404,6 +409,7 @@ func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 			PodIP:     podIP(w.pod, observed.IPs, w.hostIPs[0].String()),
 		}
 
+		// If the API has a status for this instance, start from it. A restart of minato then keeps the container ready.
 		statuses := slices.Concat(w.pod.Status.ContainerStatuses, w.pod.Status.InitContainerStatuses)
 		if before := findContainerStatus(statuses, s.Name); before != nil && before.ContainerID == s.ID.String() {
 			c.WasStarted = isTrue(before.Started)

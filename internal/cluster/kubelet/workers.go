@@ -73,6 +73,7 @@ func (p *podWorkers) removeOrphans(ctx context.Context) {
 		sandboxes, err = runtime.listNodeSandboxes(ctx)
 	}
 
+	// An interrupted cleanup may have left only a sandbox, a log directory or a volume directory, so look for all three.
 	var candidates []podIdentity
 	for _, s := range sandboxes {
 		candidates = append(candidates, identityFromLabels(s.Labels))
@@ -86,6 +87,7 @@ func (p *podWorkers) removeOrphans(ctx context.Context) {
 		candidates = append(candidates, podIdentity{uid: types.UID(uid)})
 	}
 
+	// Every pod in the API has a worker by now. Passing a nil pod starts a worker that only cleans up.
 	for _, id := range candidates {
 		if p.findWorker(id.uid) == nil {
 			log.Info("removing a pod that is no longer in the API", "pod", id, "uid", id.uid)

@@ -59,8 +59,8 @@ func (l Limits) settingsV1() []setting {
 	}
 }
 
-// GetLimits reads the limits of the cgroup at path. Cgroup v2 stores CPU shares as a coarser weight, so there CPUShares
-// is the smallest value that maps to the stored weight. The error wraps fs.ErrNotExist if the cgroup does not exist.
+// GetLimits reads the limits of the cgroup at path. Cgroup v2 stores CPU shares as a coarser weight; CPUShares is then
+// the smallest value that maps to this weight. The error wraps fs.ErrNotExist if the cgroup does not exist.
 func GetLimits(path string) (Limits, error) {
 	hierarchies, err := mountedHierarchies()
 	if err != nil {
@@ -69,6 +69,7 @@ func GetLimits(path string) (Limits, error) {
 
 	var limits Limits
 	for _, h := range hierarchies {
+		// limitSettings only supplies the names of the control files here; their values are read from the cgroup.
 		for _, control := range h.limitSettings(limits) {
 			if !h.hasControllerFor(control.file) {
 				continue
@@ -87,6 +88,7 @@ func GetLimits(path string) (Limits, error) {
 
 // parseSetting parses the value of one control file into the matching fields of l.
 func (l *Limits) parseSetting(s setting) (err error) {
+	// parseLimit returns 0 for "no limit", which is "max" or -1. It adds a parse error to the result err.
 	parseLimit := func(text string) (n int64) {
 		if text == "max" {
 			return 0
@@ -100,7 +102,7 @@ func (l *Limits) parseSetting(s setting) (err error) {
 	case "cpu.shares":
 		l.CPUShares = uint64(parseLimit(s.value))
 	case "cpu.weight":
-		// The inverse of the conversion in settingsV2, rounded up.
+		// Map the weight (1 to 10000) to shares (2 to 262144). This is the inverse of settingsV2, rounded up.
 		l.CPUShares = uint64(2 + ((parseLimit(s.value)-1)*262142+9998)/9999)
 	case "cpu.cfs_period_us":
 		l.CPUPeriod = uint64(parseLimit(s.value))
@@ -154,7 +156,7 @@ func formatLimitV2(limit int64) string {
 
 // settingsV2 converts the limits to cgroup v2 control files. It converts shares to a weight as runc does (KEP-2254).
 func (l Limits) settingsV2() []setting {
-	weight := 1 + (max(l.CPUShares, 2)-2)*9999/262142
+	weight := 1 + (max(l.CPUShares, 2)-2)*9999/262142 // maps 2..262144 to 1..10000
 	return []setting{
 		{"cpu.weight", strconv.FormatUint(weight, 10)},
 		{"cpu.max", fmt.Sprintf("%s %d", formatLimitV2(l.CPUQuota), l.CPUPeriod)},
@@ -175,6 +177,7 @@ func (h hierarchy) hasControllerFor(file string) bool {
 		return false
 	}
 	controller, _, _ := strings.Cut(file, ".")
+	// The file is a list separated by spaces. Match whole words, so that "cpu" does not match "cpuset".
 	available := " " + strings.TrimSpace(string(content)) + " "
 	return strings.Contains(available, " "+controller+" ")
 }

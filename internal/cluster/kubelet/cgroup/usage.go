@@ -57,7 +57,7 @@ func NewMeter() (Meter, error) {
 func (m Meter) Read(path string) (usage Usage, err error) {
 	unit := time.Nanosecond
 	cpuFile := "cpuacct.usage"
-	cpuKey := ""
+	cpuKey := "" // readCounters stores a number without a name under ""
 	if m.cpu.isV2 {
 		unit = time.Microsecond
 		cpuFile = "cpu.stat"
@@ -71,7 +71,7 @@ func (m Meter) Read(path string) (usage Usage, err error) {
 	usage.CPUTime = time.Duration(cpu[cpuKey]) * unit
 
 	memoryFile := "memory.usage_in_bytes"
-	keyPrefix := "total_"
+	keyPrefix := "total_" // in cgroup v1, the counters with this prefix include the child cgroups
 	rssKey := "total_rss"
 	if m.memory.isV2 {
 		memoryFile = "memory.current"

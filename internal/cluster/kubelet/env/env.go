@@ -48,6 +48,7 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 		return nil, err
 	}
 
+	// expand resolves $(NAME). It reads vars, which the loop fills, so a variable can refer to an earlier one.
 	expand := expansion.MappingFuncFor(vars, services)
 	for _, envVar := range container.Env {
 		value := envVar.Value
@@ -59,13 +60,14 @@ func (s Sources) ContainerVars(pod *v1.Pod, container *v1.Container) ([]kubecont
 			if value, ok, err = s.resolveValueFrom(pod, container, envVar.ValueFrom); err != nil {
 				return nil, err
 			}
-			if !ok {
+			if !ok { // the source is optional and missing
 				continue
 			}
 		}
 		vars[envVar.Name] = value
 	}
 
+	// The Service variables have the lowest priority.
 	for name, value := range services {
 		if _, ok := vars[name]; !ok {
 			vars[name] = value

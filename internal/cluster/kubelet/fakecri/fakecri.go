@@ -269,7 +269,7 @@ func (r *Runtime) StopContainer(ctx context.Context, id string, grace int64) err
 		if c.state == cri.ContainerState_CONTAINER_RUNNING {
 			var code int32
 			if delay < r.StopDelay {
-				code = 137
+				code = 137 // killed, because the grace period was too short
 			}
 			r.markExited(c, code)
 		}

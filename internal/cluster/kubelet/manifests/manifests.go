@@ -156,7 +156,8 @@ func decodePod(data []byte, file, node string) (*v1.Pod, error) {
 func applyStaticPodDefaults(pod *api.Pod, json []byte, file, node string) {
 	if pod.UID == "" {
 		h := fnv.New128a()
-		// Upstream hashes the struct. Then every upgrade that adds a field would change the UID and replace the pod.
+		// Hash the JSON instead of the struct, unlike upstream. Otherwise an upgrade that adds a field to the struct would
+		// change the UID, and so replace the pod.
 		fmt.Fprintf(h, "%shost:%sfile:%s", json, node, file)
 		pod.UID = types.UID(hex.EncodeToString(h.Sum(nil)))
 	}
@@ -173,6 +174,7 @@ func applyStaticPodDefaults(pod *api.Pod, json []byte, file, node string) {
 	pod.Annotations[kubetypes.ConfigHashAnnotationKey] = string(pod.UID)
 	pod.Annotations[kubetypes.ConfigSourceAnnotationKey] = kubetypes.FileSource
 
+	// Tolerate all NoExecute taints, so that a problem of the node does not evict the pod.
 	helper.AddOrUpdateTolerationInPod(pod, &api.Toleration{Operator: "Exists", Effect: api.TaintEffectNoExecute})
 	pod.Status.Phase = api.PodPending
 }

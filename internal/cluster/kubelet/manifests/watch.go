@@ -25,6 +25,7 @@ func Watch(ctx context.Context, dir string, changed func()) error {
 		return fmt.Errorf("watch %s: %w", dir, err)
 	}
 
+	// Closing the file interrupts the Read below.
 	stop := context.AfterFunc(ctx, func() { events.Close() })
 	defer stop()
 

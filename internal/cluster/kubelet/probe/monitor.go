@@ -183,7 +183,7 @@ func (m *Monitor) waitForStartup(ctx context.Context, w *watchedContainer, spec 
 			s.Started = true
 			s.Ready = w.Spec.ReadinessProbe == nil
 		})
-		return false
+		return false // either result is final, so stop probing
 	})
 	return started
 }

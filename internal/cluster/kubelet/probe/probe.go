@@ -136,6 +136,7 @@ func (p Prober) probeGRPC(
 		return p.Dial(ctx, "tcp", address)
 	}
 
+	// The "passthrough" scheme hands the address to dial unchanged, without name resolution.
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUserAgent(userAgent),

@@ -98,6 +98,7 @@ func (a accessControl) requireAuth(next http.Handler) http.Handler {
 			return
 		}
 
+		// One of these permissions is enough. An error only matters if none of them is granted.
 		permissions := a.requestAttributes(client.User, r)
 		for _, attributes := range permissions {
 			decision, _, authorizeErr := auth.Authorize(r.Context(), attributes)

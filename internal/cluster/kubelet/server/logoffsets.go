@@ -15,8 +15,8 @@ import (
 const logOffsetTTL = time.Minute
 
 // logOffsetCache remembers how much of a stdinOnce container's output was already sent in response to a log request.
-// kubectl 1.36 prints the log and then attaches, while earlier versions only attach. Both must get the whole output
-// exactly once.
+// kubectl 1.36 prints the log and then attaches, while earlier versions only attach. With every version, the user must
+// get the whole output exactly once.
 type logOffsetCache struct {
 	mu            sync.Mutex
 	byContainerID map[string]logOffset

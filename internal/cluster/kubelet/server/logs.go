@@ -66,7 +66,8 @@ func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
 	file, _ := os.Stat(path) // nil if there is no log
 	err = logs.ReadLogs(r.Context(), path, instance.Id, options, logAwareRuntime{s.Runtime}, stdout, stderr)
 
-	// If the client got the whole log, a following attach must not send the same output again.
+	// kubectl may fetch the whole log of a stdinOnce container and then attach. Remember how much was sent, so that the
+	// attach does not send the same output again. Empty options mean that the whole log was requested.
 	if file != nil && *options == (logs.LogOptions{}) && isStdinOnce(pod, name) {
 		s.logOffsets.store(instance.Id, logOffset{
 			file:   file,
@@ -143,6 +144,7 @@ func waitingReason(pod *v1.Pod, container string) string {
 func parseLogOptions(query url.Values, now time.Time) (options *logs.LogOptions, previous bool, err error) {
 	options = &logs.LogOptions{Follow: boolParam(query, "follow"), Timestamp: boolParam(query, "timestamps")}
 
+	// These two parameters are parsed alike. The map points to the field of options that each one sets.
 	limitFields := map[string]**int64{"tailLines": &options.TailLines, "limitBytes": &options.LimitBytes}
 	for name, field := range limitFields {
 		text := query.Get(name)

@@ -22,8 +22,9 @@ const statusPollInterval = 50 * time.Millisecond
 // ReadLogs (k8s.io/cri-client/pkg/logs) stops following a log as soon as it sees any state other than "running".
 type logAwareRuntime struct{ internalapi.RuntimeService }
 
-// ContainerStatus returns the status of a container once it has started, because a container can write its first lines
-// before the runtime reports it as running. For an exited container, it waits until logFlushDelay after the exit.
+// ContainerStatus waits until the container has started, and returns its status. The wait is needed because a container
+// can write its first lines before the runtime reports it as running. For an exited container, it also waits until
+// logFlushDelay after the exit.
 func (r logAwareRuntime) ContainerStatus(ctx context.Context, id string,
 	verbose bool) (*cri.ContainerStatusResponse, error) {
 	var response *cri.ContainerStatusResponse
@@ -47,7 +48,7 @@ func (r logAwareRuntime) ContainerStatus(ctx context.Context, id string,
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-time.After(min(remaining, logFlushDelay)):
+	case <-time.After(min(remaining, logFlushDelay)): // remaining is too long if the clock was set back
 		return response, nil
 	}
 }

@@ -62,6 +62,7 @@ var errNotFound = errors.New("not found")
 // Serve serves requests on listener until ctx is canceled. It then closes the listener and all open streams.
 func (s Server) Serve(ctx context.Context, listener net.Listener, certificate func() *tls.Certificate,
 	clientCAs *x509.CertPool) error {
+	// Requests get their own context, which is canceled only when Serve returns, after the grace period.
 	baseCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 
@@ -144,6 +145,7 @@ func (s Server) serveExec(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
+// serveAttach connects the client to the standard streams of a running container.
 func (s Server) serveAttach(w http.ResponseWriter, r *http.Request) {
 	pod, err := s.findPod(r)
 	if err != nil {
@@ -221,7 +223,8 @@ func (s Server) proxyStream(
 		return
 	}
 
-	handler := proxy.NewUpgradeAwareHandler(location, nil, false, true, proxyErrorResponder{s.Log})
+	const wrapTransport, upgradeRequired = false, true
+	handler := proxy.NewUpgradeAwareHandler(location, nil, wrapTransport, upgradeRequired, proxyErrorResponder{s.Log})
 	handler.ServeHTTP(w, r)
 }
 

@@ -108,6 +108,8 @@ func (containerCollector) Describe(descriptions chan<- *prometheus.Desc) {
 	descriptions <- containerMemoryDesc
 }
 
+// Collect reports the usage of each running container. The usage comes from the stats summary, and the image and ID for
+// the labels come from the pod's status.
 func (c containerCollector) Collect(samples chan<- prometheus.Metric) {
 	type containerKey struct{ namespace, pod, container string }
 	running := map[containerKey]*v1.ContainerStatus{}

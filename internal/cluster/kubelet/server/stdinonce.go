@@ -70,7 +70,7 @@ func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, 
 	ctx, cancel := context.WithCancel(ctx)
 	var input sync.WaitGroup
 	defer input.Wait()
-	defer cancel()
+	defer cancel() // runs before input.Wait, and stops the forwarding of stdin
 
 	if in != nil && a.container.State != cri.ContainerState_CONTAINER_EXITED {
 		input.Go(func() {
@@ -80,6 +80,7 @@ func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, 
 		})
 	}
 
+	// Skip the output that the client has already received through a log request.
 	path := a.logFile(a.pod, a.container)
 	sent := a.logOffsets.take(a.container.Id, path)
 	stdout := &skippingWriter{Writer: orDiscard(out), bytesToSkip: sent.stdout}

@@ -68,7 +68,8 @@ func (s *Sampler) takeSample(now time.Time, group Cgroup, previous Sample) {
 	if err != nil {
 		return
 	}
-	// the cgroup is new, or was recreated under the same path
+
+	// The cgroup is new, or was recreated under the same path, so measure from its creation.
 	if previous.SampledAt.IsZero() || current.CPUTime < previous.CPUTime {
 		previous = Sample{SampledAt: group.CreatedAt}
 	}

@@ -24,9 +24,9 @@ func (v Volumes) trustBundleFile(pod *v1.Pod, spec *v1.ClusterTrustBundleProject
 	return fileSet{spec.Path: privateFile(pod, anchors, mode)}, err
 }
 
-// podCertificateFiles returns the files for a podCertificate projection. After minato restarts, it reuses the files on
-// disk until the signer has issued a new certificate. Otherwise the pod's containers could not restart in the meantime,
-// and the volume's other sources would not be updated.
+// podCertificateFiles returns the files for a podCertificate projection. After a restart of minato, it reuses the files
+// on disk until the signer has issued a new certificate. Returning an error instead would block container restarts and
+// updates of the volume's other sources.
 func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, sourceIndex int) (fileSet, error) {
 	spec := volume.Projected.Sources[sourceIndex].PodCertificate
 	result := make(fileSet)
@@ -39,7 +39,7 @@ func (v Volumes) podCertificateFiles(pod *v1.Pod, volume *v1.Volume, sourceIndex
 	delete(contents, "") // paths that the projection leaves unset
 
 	for path, content := range contents {
-		if credentialsErr != nil {
+		if credentialsErr != nil { // no certificate is available, so fall back to the file on disk
 			var err error
 			if content, err = readFileInRoot(v.Path(pod, volume), path); err != nil {
 				return nil, fmt.Errorf("wait for the signer %s: %w", spec.SignerName, credentialsErr)

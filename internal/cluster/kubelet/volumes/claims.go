@@ -25,7 +25,7 @@ import (
 func (v Volumes) syncClaimVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume) (Volume, error) {
 	readOnly := spec.PersistentVolumeClaim != nil && spec.PersistentVolumeClaim.ReadOnly
 	link := v.Path(pod, spec)
-	if path, err := os.Readlink(link); err == nil {
+	if path, err := os.Readlink(link); err == nil { // an earlier call has prepared the volume
 		fi, err := os.Lstat(link)
 		if err != nil {
 			return Volume{}, err
@@ -56,12 +56,13 @@ func (v Volumes) syncClaimVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volu
 		return Volume{}, err
 	}
 
+	// An annotation can name the group that has access to the volume. With 31 bits, the GID fits into an int32.
 	gid, err := strconv.ParseUint(pv.Annotations[volumeutil.VolumeGidAnnotationKey], 10, 31)
 	if err != nil {
 		gid = 0 // like upstream, ignore a missing or invalid annotation
 	}
 
-	tmp := link + ".new" // renamed once its group is set
+	tmp := link + ".new" // renamed below, so that the link never appears without its group
 	if err := errors.Join(os.RemoveAll(tmp), os.Symlink(path, tmp), os.Lchown(tmp, -1, int(gid))); err != nil {
 		return Volume{}, err
 	}
@@ -71,6 +72,7 @@ func (v Volumes) syncClaimVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volu
 // prepareLocalVolume returns the directory of a local PersistentVolume. Unless the volume is read-only, it gives the
 // pod's fsGroup access to the directory.
 func (v Volumes) prepareLocalVolume(pod *v1.Pod, pv *v1.PersistentVolume, readOnly bool) (string, error) {
+	// A volume that minato has provisioned is in ProvisionedDir. Any other is at the path that its spec names.
 	path, ok := v.ProvisionedDir.VolumePath(pv)
 	if !ok {
 		path = pv.Spec.Local.Path

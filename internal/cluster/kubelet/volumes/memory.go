@@ -22,7 +22,7 @@ func needsTmpfs(spec *v1.Volume) bool {
 }
 
 // mountMemoryEmptyDir mounts the tmpfs for an emptyDir with medium Memory. It does nothing if dir is already a mount
-// point, and mounts it again after a reboot.
+// point. After a reboot, dir exists without its tmpfs, which is then mounted again.
 func (v Volumes) mountMemoryEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolumeSource) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return err
@@ -41,9 +41,9 @@ func (v Volumes) mountMemoryEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirV
 	return nil
 }
 
-// mountSecretDir mounts the tmpfs for a secret, projected or downwardAPI volume. If an earlier version of minato has
-// already written files to dir, they stay on disk: running containers would not see a new mount, and their tokens would
-// expire.
+// mountSecretDir mounts the tmpfs for a secret, projected or downwardAPI volume. It mounts nothing if an earlier
+// version of minato has already written files to dir. Running containers would not see the new mount, so they would
+// miss renewed tokens.
 func (v Volumes) mountSecretDir(pod *v1.Pod, dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -73,7 +73,7 @@ func (v Volumes) RemoveSecretsOnDisk(pod *v1.Pod) (removed bool, err error) {
 		if mounted || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err == nil {
+		if err == nil { // the directory exists but is no mount point, so it is on disk
 			removed = true
 			err = v.removeVolume(pod.UID, spec.Name)
 		}

@@ -94,6 +94,7 @@ func (v Volumes) syncVolume(ctx context.Context, pod *v1.Pod, spec *v1.Volume, s
 		return Volume{}, nil // the runtime mounts the image into each container
 	}
 
+	// All other supported volume types get their files from the API.
 	payload, err := v.buildPayload(pod, spec, src)
 	if err == nil && needsTmpfs(spec) {
 		err = v.mountSecretDir(pod, dir)
@@ -110,7 +111,7 @@ func (v Volumes) createEmptyDir(pod *v1.Pod, dir string, spec *v1.EmptyDirVolume
 	switch spec.Medium {
 	case v1.StorageMediumMemory:
 		return v.mountMemoryEmptyDir(pod, dir, spec)
-	case v1.StorageMediumDefault:
+	case v1.StorageMediumDefault: // a directory on disk, created below
 	default:
 		return fmt.Errorf("emptyDir of medium %q: %w", spec.Medium, ErrUnsupported)
 	}
@@ -233,6 +234,7 @@ func ReadEnvFileValue(vol Volume, path, key string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+	// ParseEnv takes a path. Pass the path of the open file, so that no symbolic link is resolved a second time.
 	return envutil.ParseEnv(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), key)
 }
 
@@ -242,6 +244,7 @@ func (v Volumes) PrepareSubpath(pod *v1.Pod, container string, index int, name s
 	path string) (string, error) {
 	subpather := subpath.New(mount.NewWithoutSystemd(""))
 	fullPath := filepath.Join(vol.Path, path)
+	// A missing subPath is created as a directory with the same mode as the volume.
 	if _, err := os.Stat(fullPath); errors.Is(err, fs.ErrNotExist) {
 		fi, err := os.Stat(vol.Path)
 		if err != nil {
@@ -278,6 +281,7 @@ func (v Volumes) RemovePodDir(uid types.UID) error {
 // RemoveVolumes removes the volumes of a pod whose containers have exited, and keeps the pod's other files. Data in
 // persistent volumes and hostPaths is not deleted.
 func (v Volumes) RemoveVolumes(uid types.UID) error {
+	// Check both directories, because a hostPath volume only has an entry in volume-subpaths.
 	for _, subdir := range []string{"volume-subpaths", "volumes"} {
 		entries, err := os.ReadDir(filepath.Join(v.PodDir(uid), subdir))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
