@@ -32,6 +32,12 @@ func TestTheCauseAndTheCureFitThePodsAndServicesNearby(t *testing.T) {
 {apiVersion: v1, kind: Pod, metadata: {name: scaler}, status: {podIP: 10.244.1.80, phase: Running},
   spec: {nodeName: node1, containers: [{name: c, ports: [{containerPort: 8080}]}]}}
 ---
+{apiVersion: v1, kind: Node, metadata: {name: six}, spec: {podCIDRs: ["fd00:6::/64"]},
+  status: {addresses: [{type: InternalIP, address: "fd00:30::6"}]}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: six}, status: {podIP: "fd00:6::80", phase: Running},
+  spec: {nodeName: six, containers: [{name: c}]}}
+---
 {apiVersion: v1, kind: Service, metadata: {name: flow-chart-front}, spec: {clusterIP: 10.96.8.1, ports: [{port: 80}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: flow-chart-front-all}, spec: {clusterIP: None}}
@@ -46,6 +52,7 @@ func TestTheCauseAndTheCureFitThePodsAndServicesNearby(t *testing.T) {
 	for _, c := range []struct{ to, socket, want string }{
 		{"172.30.0.11:9252", "127.0.0.1:9252", "listens only at 127.0.0.1:9252 | let the program listen at all addresses"},
 		{"10.244.1.80:8080", "0.0.0.0:6443", "| the pod declares port 8080, so turn that on"},
+		{"[fd00:6::80]:80", "0.0.0.0:80", "listens only at 0.0.0.0:80 | let the program listen at all IPv6 addresses"},
 		{"flow-front:80", "0.0.0.0:80", "| did you mean Service default/flow-chart-front?"},
 		{"late:80", "0.0.0.0:3000", "port 8080/tcp, only at 3000/tcp | change the port of the probe to 3000"},
 		{"late:80", "127.0.0.1:8080", "listens only at 127.0.0.1:8080 | let the program listen at all addresses"},

@@ -22,6 +22,7 @@ type PortState struct {
 	Unprobed         bool     // the doubt is based only on the port of the pod's probes
 	WeakDoubt        bool     // too weak for a finding: the probed port may be only for health checks
 	LoopbackOnly     bool     // a process listens on the port, but at another address, usually loopback
+	IPv4Only         bool     // set with LoopbackOnly if that address is IPv4 and the connection uses IPv6
 }
 
 // sortedAlternativePorts returns alternativePorts sorted and without duplicates.
@@ -140,7 +141,11 @@ func portStateFromSockets(
 		switch {
 		// The port is right, but the socket is bound to an address that does not accept this connection.
 		case s.Addr.Port() == addr.Port() && s.Protocol == protocol:
-			return PortState{RefusalReason: fmt.Sprintf("the program listens only at %s", s.Addr), LoopbackOnly: true}
+			return PortState{
+				RefusalReason: fmt.Sprintf("the program listens only at %s", s.Addr),
+				LoopbackOnly:  true,
+				IPv4Only:      s.Addr.Addr().Is4() && addr.Addr().Is6(),
+			}
 		// Collect likely alternatives: another port of this protocol, or this port with another protocol.
 		case !hostNetwork && !s.Addr.Addr().IsLoopback() && (s.Protocol == protocol || s.Addr.Port() == addr.Port()):
 			others = append(others, fmt.Sprintf("%d/%s", s.Addr.Port(), s.Protocol))
@@ -253,8 +258,13 @@ func (pc *PortCheck) Problem() string {
 	return fmt.Sprintf("in %s, %s", subject, reason)
 }
 
-const loopbackOnlyFix = "let the program listen at all addresses (0.0.0.0 or ::); other pods cannot reach the " +
-	"loopback of a pod"
+// BindAddrFix returns the fix for a program that listens on the right port, but at the wrong address.
+func (p PortState) BindAddrFix() string {
+	if p.IPv4Only {
+		return "let the program listen at all IPv6 addresses (::); an IPv4 socket accepts no IPv6 connections"
+	}
+	return "let the program listen at all addresses (0.0.0.0 or ::); other pods cannot reach the loopback of a pod"
+}
 
 // Advice says what to change in the Service or the pods.
 func (pc *PortCheck) Advice() string {
@@ -277,7 +287,7 @@ func (pc *PortCheck) Advice() string {
 	refusesDeclaredPort := pc.FirstSuspect.RefusalReason != "" && slices.ContainsFunc(p.Ports, isCheckedPort)
 	switch {
 	case pc.FirstSuspect.LoopbackOnly:
-		return loopbackOnlyFix
+		return pc.FirstSuspect.BindAddrFix()
 	case slices.Contains(pc.healthyOwners, p.Owner):
 		return fmt.Sprintf("other pods of %s listen: read the log of pod %s, and add a readinessProbe, so that such a pod "+
 			"gets no connections", p.Owner, p.Name)

@@ -59,7 +59,7 @@ func (c *Cluster) diagnoseProbePort(p *model.Pod) model.Finding {
 	finding := model.Finding{Text: state.RefusalReason}
 	switch ports := state.sortedAlternativePorts(); {
 	case state.LoopbackOnly:
-		finding.Fix = loopbackOnlyFix
+		finding.Fix = state.BindAddrFix()
 	case len(ports) == 1:
 		finding.Fix = fmt.Sprintf("change the port of the probe to %d, or let the program listen at port %d", ports[0],
 			p.FailingProbe.Port)

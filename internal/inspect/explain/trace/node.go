@@ -239,7 +239,11 @@ func (t *trace) diagnoseLoopbackOnly(n *model.Node) bool {
 		if p.HostNetwork && !p.IsTerminated() {
 			state := t.InspectPodPort(&p, t.result.Addr, t.to.Protocol)
 			if state.LoopbackOnly {
-				t.result.Advise("let the program listen at all addresses (0.0.0.0 or ::), or at that of the node")
+				fix := "let the program listen at all addresses (0.0.0.0 or ::), or at that of the node"
+				if state.IPv4Only {
+					fix = state.BindAddrFix()
+				}
+				t.result.Advise("%s", fix)
 				t.result.SetRootCause(model.Finding{Code: model.PortClosed, Text: "on " + n.Name + ", " + state.RefusalReason})
 			}
 			return state.LoopbackOnly
