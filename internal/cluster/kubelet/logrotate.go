@@ -56,10 +56,11 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 	attempt := strconv.Itoa(int(c.GetMetadata().GetAttempt()))
 	file := filepath.Join(logDir, c.GetMetadata().GetName(), attempt+".log")
 	fi, err := os.Stat(file)
-	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < maxLogSize) {
-		return nil
+	if errors.Is(err, fs.ErrNotExist) {
+		// An earlier rotation renamed the file, but could not reopen it. The runtime still writes to the rotated file.
+		return runtime.ReopenContainerLog(ctx, c.Id)
 	}
-	if err != nil {
+	if err != nil || fi.Size() < maxLogSize {
 		return err
 	}
 

@@ -54,6 +54,16 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 	if _, err := os.Stat(file + ".20200101-000001"); !os.IsNotExist(err) {
 		t.Errorf("the oldest is left: %v", err)
 	}
+
+	// A rotation whose reopening failed leaves no current file.
+	if err := os.RemoveAll(file); err != nil {
+		t.Fatal(err)
+	}
+	before := b.runtime.CallCount("ReopenContainerLog")
+	err = rotateLog(t.Context(), b.k.pods.services.runtime, container)
+	if got := b.runtime.CallCount("ReopenContainerLog") - before; err != nil || got != 1 {
+		t.Errorf("a missing log was reopened %d times, want once: %v", got, err)
+	}
 }
 
 // TestOldInstancesLeaveNoLogs restarts a container often: of the newest two instances logs and messages are kept.
