@@ -187,13 +187,13 @@ func TestEnterRunsTheCommandsHere(t *testing.T) {
 }
 
 func TestAFailedStepCanBeTriedAgain(t *testing.T) {
-	h := &fakeHost{broken: true, keys: []string{"", "", "r", "q"}}
+	h := &fakeHost{broken: true, keys: []string{"", "", "kubectl get pods", "r", "q"}}
 	h.onKey = func(n int) { h.broken = n < 3 }
 	out, err := walk(t, h, true)
 	if !errors.Is(err, ErrQuit) || h.step != "make" {
 		t.Errorf("left after step %q: %v", h.step, err)
 	}
-	wantIn(t, out, "✗", "Enter: check again", "✗", "$ make thing", "✓", "x 2/2")
+	wantIn(t, out, "✗", "Enter: check again", "✗", "Press Enter, r, s or q", "$ make thing", "✓", "x 2/2")
 }
 
 func TestALessonGoesOnWhereItWasLeft(t *testing.T) {

@@ -51,7 +51,7 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 			return actionDoneElsewhere, nil
 		case gotInput && key == "s":
 			return actionSkip, nil
-		case gotInput && (key == "q" || key == "quit" || key == "exit"):
+		case gotInput && isQuitKey(key):
 			return actionRun, ErrQuit
 		case gotInput:
 			g.printPrompt(g.Lang.Sprintf("Press Enter, s or q. Type commands in another terminal.",
@@ -86,11 +86,16 @@ func (g *Guide) promptAfterMismatch(ctx context.Context) (stepAction, error) {
 			return actionRun, nil
 		case key == "s":
 			return actionSkip, nil
-		default:
+		case isQuitKey(key):
 			return actionRecheck, ErrQuit
+		default:
+			g.printPrompt(g.Lang.Sprintf("Press Enter, r, s or q. Type commands in another terminal.",
+				"Enter、r、s、q のどれかを。コマンドは別の端末で打ちます。"))
 		}
 	}
 }
+
+func isQuitKey(key string) bool { return key == "q" || key == "quit" || key == "exit" }
 
 func (g *Guide) printPrompt(text string) {
 	fmt.Fprint(g.Out, g.Colorize(StyleDim, "["+text+"] "))
