@@ -57,7 +57,7 @@ func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	}
 
 	// Refine the reason. A link-local server is not wrong, because it may be NodeLocal DNSCache.
-	server := lookup.dnsServer()
+	server := lookup.DNSServer
 	clusterDNS := e.result.Target.DNSServers
 	wrongServer := server.IsValid() && !server.IsLinkLocalUnicast() && len(clusterDNS) > 0 &&
 		!slices.Contains(clusterDNS, server)

@@ -104,21 +104,18 @@ func (o Outcome) isFailure() bool { return o.verdict() != "" && !o.isSuccess() }
 type Observation struct {
 	Outcome Outcome `json:"Outcome"`
 	Detail  string  `json:"Detail"`
-}
 
-// dnsServersPrefix precedes the servers in the Detail of a DNS timeout. The probe's image may be from a different
-// release than the CLI, so this text must not change.
-const dnsServersPrefix = "asked "
+	// DNSServer is the server that did not reply. It is set only after a DNS timeout with a single server.
+	DNSServer netip.Addr `json:"DNSServer,omitzero"`
+}
 
 // DNSTimeoutObservation returns the Observation for a DNS query that got no reply.
 func DNSTimeoutObservation(servers []string) Observation {
-	return Observation{Outcome: NoAnswer, Detail: dnsServersPrefix + strings.Join(servers, ", ")}
-}
-
-// dnsServer returns the server of a DNSTimeoutObservation. The address is invalid if several servers were queried.
-func (o Observation) dnsServer() netip.Addr {
-	server, _ := netip.ParseAddr(strings.TrimPrefix(o.Detail, dnsServersPrefix))
-	return server
+	o := Observation{Outcome: NoAnswer, Detail: "asked " + strings.Join(servers, ", ")}
+	if len(servers) == 1 {
+		o.DNSServer, _ = netip.ParseAddr(servers[0])
+	}
+	return o
 }
 
 // Observations holds the results of running Steps.
