@@ -30,14 +30,14 @@ const (
 // acceptor accepts client connections and hands each one to an HTTP server (see engineSet). There is one acceptor for
 // the shared Ingress address, and one for each target port of a Gateway or a class.
 type acceptor struct {
-	server      *Server
-	entry       *entryPoint
-	ports       route.Ports          // set only for the shared address
-	gateway     *message.GatewayPort // nil if the acceptor serves Ingresses
-	listeners   []net.Listener
-	errs        chan error
-	udpPorts    map[netip.AddrPort]*http3Port // one for each TLS listener
-	cancelHTTP3 context.CancelFunc            // nil while HTTP/3 is disabled
+	server       *Server
+	entryPoint   *entryPoint
+	sharedPorts  route.Ports          // set only for the shared address
+	gateway      *message.GatewayPort // nil if the acceptor serves Ingresses
+	listeners    []net.Listener
+	acceptErrors chan error
+	udpPorts     map[netip.AddrPort]*http3Port // one for each TLS listener
+	cancelHTTP3  context.CancelFunc            // nil while HTTP/3 is disabled
 
 	mu                sync.Mutex
 	enginesByTimeouts map[model.ClientTimeouts]*engineSet
@@ -59,8 +59,8 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 	a := &acceptor{
 		server:            s,
 		listeners:         append(plainListeners, tlsListeners...),
-		errs:              make(chan error, len(plainListeners)+len(tlsListeners)),
-		entry:             s.entryPointFor(class),
+		acceptErrors:      make(chan error, len(plainListeners)+len(tlsListeners)),
+		entryPoint:        s.entryPointFor(class),
 		gateway:           gateway,
 		udpPorts:          map[netip.AddrPort]*http3Port{},
 		enginesByTimeouts: map[model.ClientTimeouts]*engineSet{},
@@ -91,7 +91,7 @@ func (a *acceptor) acceptLoop(listener net.Listener, useTLS bool) {
 			continue
 		}
 		if err != nil {
-			a.errs <- fmt.Errorf("accept connections at %s: %w", listener.Addr(), err)
+			a.acceptErrors <- fmt.Errorf("accept connections at %s: %w", listener.Addr(), err)
 			return
 		}
 
@@ -129,7 +129,7 @@ func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool)
 	meta.LimitSlot = slot
 	meta.Multiplexed = conn.isHTTP2
 	// With the net/http engine, the server takes over the connection, and closes it later.
-	if conn.passthrough == nil && conn.engines.netHTTP != nil {
+	if conn.passthroughRule == nil && conn.engines.netHTTP != nil {
 		conn.engines.netHTTP.AddConn(conn.Conn, meta, conn.isHTTP2)
 		a.finishSetup(conn.engines)
 		return
@@ -147,9 +147,9 @@ func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool)
 	}
 
 	switch {
-	case conn.passthrough != nil:
+	case conn.passthroughRule != nil:
 		defer onClosed()
-		a.entry.chain.PassThrough(a.connCtx, conn.Conn, meta, conn.passthrough, conn.tlsTerminated)
+		a.entryPoint.chain.PassThrough(a.connCtx, conn.Conn, meta, conn.passthroughRule, conn.tlsTerminated)
 	case conn.isHTTP2:
 		conn.engines.http2.Serve(conn.Conn, meta, onClosed)
 	default:
@@ -168,11 +168,11 @@ func (a *acceptor) finishSetup(engines *engineSet) {
 // clientConn is a client connection together with the results of its setup.
 type clientConn struct {
 	net.Conn
-	meta          *message.Conn
-	engines       *engineSet
-	isHTTP2       bool
-	passthrough   *table.Rule // set if the connection is forwarded to a backend as a raw stream
-	tlsTerminated bool
+	meta            *message.Conn
+	engines         *engineSet
+	isHTTP2         bool
+	passthroughRule *table.Rule // set if the connection is forwarded to a backend as a raw stream
+	tlsTerminated   bool
 }
 
 // setUpConn checks the peer's address, and handles everything that precedes the first request: the PROXY protocol
@@ -258,7 +258,7 @@ func (a *acceptor) listenErrors() <-chan error {
 	if a == nil {
 		return nil
 	}
-	return a.errs
+	return a.acceptErrors
 }
 
 // shutdownSetupTimeout is how long a newly connected client has to send its first bytes when the proxy shuts down.

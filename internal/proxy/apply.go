@@ -52,13 +52,13 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.latestSnapshot.Store(next)
 	s.latestPlan = s.latestPlan.Next(next)
 	s.activatePlan(s.latestPlan.HoldPools(held, s.Plan()))
-	s.streams.Apply(s.latestPlan)
-	s.published.Store(true)
+	s.streamServer.Apply(s.latestPlan)
+	s.hasPublished.Store(true)
 
 	// Wake the goroutines that open and close ports: those for classes, for Gateways, and Run for the shared address.
-	s.classPorts.changed.Notify()
+	s.classPorts.planChanged.Notify()
 	if next.GatewayAPI.Synced { // with only some of the routes, valid requests would get 404
-		s.gatewayPorts.changed.Notify()
+		s.gatewayPorts.planChanged.Notify()
 	}
 	select {
 	case s.routesChanged <- struct{}{}:

@@ -35,10 +35,10 @@ func (s *Server) entryPointFor(class string) *entryPoint {
 		return &entryPoint{chain: s.chain, routes: s.routes.Load}
 	}
 
-	s.classEntries.mu.Lock()
-	defer s.classEntries.mu.Unlock()
+	s.classEntryPoints.mu.Lock()
+	defer s.classEntryPoints.mu.Unlock()
 
-	for _, entry := range s.classEntries.entries {
+	for _, entry := range s.classEntryPoints.entries {
 		if entry.class == class {
 			return entry
 		}
@@ -48,17 +48,17 @@ func (s *Server) entryPointFor(class string) *entryPoint {
 	cfg.Routes = s.classRoutesFunc(class)
 	cfg.Class = class
 	entry := &entryPoint{class: class, chain: filter.New(cfg), routes: cfg.Routes}
-	s.classEntries.entries = append(s.classEntries.entries, entry)
+	s.classEntryPoints.entries = append(s.classEntryPoints.entries, entry)
 	return entry
 }
 
 // allChains returns the filter chains of all entry points.
 func (s *Server) allChains() []*filter.Chain {
-	s.classEntries.mu.Lock()
-	defer s.classEntries.mu.Unlock()
+	s.classEntryPoints.mu.Lock()
+	defer s.classEntryPoints.mu.Unlock()
 
 	chains := []*filter.Chain{s.chain}
-	for _, entry := range s.classEntries.entries {
+	for _, entry := range s.classEntryPoints.entries {
 		chains = append(chains, entry.chain)
 	}
 	return chains
@@ -101,9 +101,9 @@ func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
 	var listenPort uint16
 	switch port {
 	case route.DefaultPorts.HTTP:
-		listenPort = s.state.Load().ports.HTTP
+		listenPort = s.listenState.Load().ports.HTTP
 	case route.DefaultPorts.HTTPS:
-		listenPort = s.state.Load().ports.HTTPS
+		listenPort = s.listenState.Load().ports.HTTPS
 	}
 	if listenPort == 0 {
 		return netip.AddrPort{}

@@ -34,8 +34,8 @@ type collector struct {
 // configVersion tracks the configuration changes of a class, which are exported as nginx reloads. Changes are detected
 // only during a scrape, so that applying them costs nothing extra.
 type configVersion struct {
-	hash, changes uint32
-	changedAt     time.Time
+	hash, changeCount uint32
+	changedAt         time.Time
 }
 
 func newCollector(s *Server) *collector {
@@ -65,7 +65,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		}
 
 		hostname, _ := os.Hostname() // on error, the label is empty
-		collectWithLabels(out, scrape.collectController, prometheus.Labels{
+		collectWithLabels(out, scrape.collectControllerMetrics, prometheus.Labels{
 			"controller_class":     controller,
 			"controller_namespace": cmp.Or(os.Getenv("POD_NAMESPACE"), "default"),
 			"controller_pod":       cmp.Or(os.Getenv("POD_NAME"), hostname),
@@ -102,8 +102,8 @@ func sendMetric(out chan<- prometheus.Metric, valueType prometheus.ValueType, na
 	out <- metric
 }
 
-// collectController sends the request, connection, process and configuration metrics of the class.
-func (s classScrape) collectController(out chan<- prometheus.Metric) {
+// collectControllerMetrics sends the request, connection, process and configuration metrics of the class.
+func (s classScrape) collectControllerMetrics(out chan<- prometheus.Metric) {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
 
 	stats := s.Classes.Get(s.class)
@@ -129,11 +129,11 @@ func (s classScrape) collectController(out chan<- prometheus.Metric) {
 	// minato never reloads, so the reload metrics of ingress-nginx report changes of the configuration's hash.
 	config := s.currentConfigVersion()
 	sendMetric(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(config.hash))
-	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(config.changes))
+	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(config.changeCount))
 	sendMetric(out, gauge, "config_last_reload_successful_timestamp_seconds",
 		"When a scrape first found this config_hash.", float64(config.changedAt.Unix()))
 	sendMetric(out, gauge, "config_last_reload_successful", "0 while the proxy cannot listen; minato reloads nothing.",
-		boolToFloat(s.server.state.Load().problem == ""))
+		boolToFloat(s.server.listenState.Load().problem == ""))
 
 	for name, status := range s.orphanStatuses() {
 		orphanByType := map[string]bool{"no-service": status.noService, "no-endpoint": status.noEndpoint}
@@ -184,7 +184,7 @@ func (s classScrape) currentConfigVersion() configVersion {
 
 	config, ok := s.configByClass[s.class.Class]
 	if !ok || config.hash != hash.Sum32() {
-		config = configVersion{hash: hash.Sum32(), changes: config.changes + 1, changedAt: time.Now()}
+		config = configVersion{hash: hash.Sum32(), changeCount: config.changeCount + 1, changedAt: time.Now()}
 		s.configByClass[s.class.Class] = config
 	}
 	return config

@@ -33,9 +33,9 @@ const maxEngineSets = 8
 // plannedPort returns the plan's entry for the acceptor's TLS or plain-text port, or nil if the plan no longer has it.
 func (a *acceptor) plannedPort(useTLS bool) *table.Port {
 	if a.gateway == nil {
-		return a.entry.plan().Port(route.IngressPort(useTLS))
+		return a.entryPoint.plan().Port(route.IngressPort(useTLS))
 	}
-	return filter.LookupPort(a.entry.plan(), a.gateway, useTLS)
+	return filter.LookupPort(a.entryPoint.plan(), a.gateway, useTLS)
 }
 
 // proxyConfig returns the settings for new connections on the TLS or plain-text port, or nil if there are none.
@@ -66,11 +66,11 @@ func (a *acceptor) enginesFor(timeouts model.ClientTimeouts) *engineSet {
 	}
 
 	engines := &engineSet{
-		tls:     newTLSTerminator(a.entry.plan, a.server.cfg.DefaultCertificate, a.server.stapler),
+		tls:     newTLSTerminator(a.entryPoint.plan, a.server.cfg.DefaultCertificate, a.server.stapler),
 		retired: make(chan struct{}),
 	}
 	if timeouts.DisableHTTP2 {
-		engines.tls.config.NextProtos = []string{"http/1.1"}
+		engines.tls.defaultConfig.NextProtos = []string{"http/1.1"}
 	}
 	a.enginesByTimeouts[timeouts] = engines
 	engines.pendingConns.Add(1)
@@ -89,17 +89,17 @@ func (a *acceptor) startHTTPServers(engines *engineSet, timeouts model.ClientTim
 
 	// The standard engine is net/http, which serves both HTTP versions. The servers below are minato's own.
 	if cfg.Engine == route.EngineStandard {
-		engines.netHTTP = nethttp.NewServer(a.connCtx, a.entry.chain, headerTimeout, ioTimeout, idleTimeout, window,
+		engines.netHTTP = nethttp.NewServer(a.connCtx, a.entryPoint.chain, headerTimeout, ioTimeout, idleTimeout, window,
 			a.rejectionCounter(), cfg.Log)
 		engines.tls.needsRawTLSConn = true
-		a.onShutdown(engines, func(linger time.Duration, waitForPending func()) {
+		a.registerShutdown(engines, func(linger time.Duration, waitForPending func()) {
 			engines.netHTTP.Shutdown(a.connCtx, linger, waitForPending)
 		})
 		return
 	}
 
 	engines.http1 = &http1.Server{
-		Handler:           a.entry.chain,
+		Handler:           a.entryPoint.chain,
 		ReadHeaderTimeout: headerTimeout,
 		IOTimeout:         ioTimeout,
 		IdleTimeout:       idleTimeout,
@@ -107,7 +107,7 @@ func (a *acceptor) startHTTPServers(engines *engineSet, timeouts model.ClientTim
 		Rejections:        a.rejectionCounter(),
 	}
 	engines.http2 = &http2.Server{
-		Handler:           a.entry.chain,
+		Handler:           a.entryPoint.chain,
 		ReadHeaderTimeout: headerTimeout,
 		WriteTimeout:      ioTimeout,
 		IdleTimeout:       idleTimeout,
@@ -116,21 +116,21 @@ func (a *acceptor) startHTTPServers(engines *engineSet, timeouts model.ClientTim
 		Rejections:        a.rejectionCounter(),
 	}
 
-	a.onShutdown(engines, func(linger time.Duration, _ func()) {
+	a.registerShutdown(engines, func(linger time.Duration, _ func()) {
 		engines.http1.Shutdown(a.connCtx, linger, shutdownSetupTimeout)
 	})
-	a.onShutdown(engines, func(linger time.Duration, _ func()) {
+	a.registerShutdown(engines, func(linger time.Duration, _ func()) {
 		engines.http2.Shutdown(a.connCtx, linger, shutdownSetupTimeout)
 	})
 }
 
 func (a *acceptor) rejectionCounter() *message.RejectionCounter {
-	return a.entry.chain.Metrics.Rejections(a.gateway != nil)
+	return a.entryPoint.chain.Metrics.Rejections(a.gateway != nil)
 }
 
-// onShutdown arranges for shutdown to be called when the engine set is retired or the acceptor stops. acceptor.stop
+// registerShutdown arranges for shutdown to be called when the engine set is retired or the acceptor stops. acceptor.stop
 // waits for it to return. waitForPending blocks until no more connections can be handed to the set.
-func (a *acceptor) onShutdown(engines *engineSet, shutdown func(linger time.Duration, waitForPending func())) {
+func (a *acceptor) registerShutdown(engines *engineSet, shutdown func(linger time.Duration, waitForPending func())) {
 	a.engineWG.Go(func() {
 		select {
 		case <-a.stopping:

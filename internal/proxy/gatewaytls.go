@@ -32,7 +32,7 @@ func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []stri
 	// rule is the TLSRoute rule for the server name, if any. Stream listeners and PostgreSQL clients need one.
 	rule := plan.PassthroughRule(conn.gateway.Target, conn.serverName)
 	switch {
-	case (listener.ForwardsStreams() || conn.postgres) && rule == nil:
+	case (listener.ForwardsStreams() || conn.sentPostgresSSLRequest) && rule == nil:
 		return nil, nil, errUnknownServerName
 	case listener.Spec.Passthrough:
 		return nil, rule, errPassedThrough
@@ -41,7 +41,7 @@ func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []stri
 	}
 
 	// Set the PostgreSQL ALPN only for clients that offer it, because crypto/tls would reject those with other protocols.
-	config := t.listeners.configFor(listener.Spec)
+	config := t.listenerConfigs.configFor(listener.Spec)
 	if rule != nil && slices.Contains(protocols, postgres.ALPN) {
 		config = config.Clone()
 		config.NextProtos = []string{postgres.ALPN}

@@ -12,7 +12,7 @@ func (t *tlsTerminator) ingressTLSConfig(opts model.TLSOptions, clientAuth *mode
 		return nil
 	}
 
-	config := t.config.Clone()
+	config := t.defaultConfig.Clone()
 	config.MinVersion, config.MaxVersion = opts.Versions.Range()
 	config.CurvePreferences = opts.Curves
 	config.SessionTicketsDisabled = opts.NoSessionTickets
@@ -41,7 +41,7 @@ func (t *tlsTerminator) ingressTLSConfig(opts model.TLSOptions, clientAuth *mode
 
 // stapledCertificate returns the host's certificate with its OCSP response attached, if one is available.
 func (t *tlsTerminator) stapledCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	cert, err := t.config.GetCertificate(hello)
+	cert, err := t.defaultConfig.GetCertificate(hello)
 	if err != nil {
 		return nil, err
 	}

@@ -67,9 +67,9 @@ func (a *acceptor) stopHTTP3() {
 	}
 }
 
-// predecessorTimeout is how long the previous process may keep a UDP port after a handover before that is reported as a
+// udpPortHandoverTimeout is how long the previous process may keep a UDP port after a handover before that is reported as a
 // problem.
-const predecessorTimeout = 75 * time.Second
+const udpPortHandoverTimeout = 75 * time.Second
 
 // serveHTTP3WithRetry serves HTTP/3 on a port until ctx is done, and retries after errors such as a port in use.
 func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {
@@ -82,7 +82,7 @@ func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {
 		err := a.serveHTTP3(ctx, port)
 		// After an upgrade, the old process keeps the port while it drains. That is a problem only if it takes too long.
 		heldByPredecessor := errors.Is(err, unix.EADDRINUSE) && s.cfg.HandoverSockets.HasPredecessor()
-		if !heldByPredecessor || time.Since(start) > predecessorTimeout {
+		if !heldByPredecessor || time.Since(start) > udpPortHandoverTimeout {
 			s.http3.reportProblem(s, port, err)
 		}
 		_ = wake.Sleep(ctx, listenRetryInterval) // the loop condition handles cancellation
@@ -118,11 +118,11 @@ func (a *acceptor) serveHTTP3(acceptCtx context.Context, port *http3Port) error 
 	// Derive the stateless reset key from the key of the default certificate, so that it is the same after a restart.
 	key, _ := x509.MarshalPKCS8PrivateKey(cfg.DefaultCertificate.PrivateKey) // New has already validated the key
 	server := nethttp.HTTP3Server{
-		Handler:           a.entry.chain,
+		Handler:           a.entryPoint.chain,
 		IOTimeout:         cfg.Timeouts.ClientIO,
 		Log:               cfg.Log,
 		Budget:            cfg.Budget,
-		TLS:               newTLSTerminator(a.entry.plan, cfg.DefaultCertificate, a.server.stapler).quicConfig(),
+		TLS:               newTLSTerminator(a.entryPoint.plan, cfg.DefaultCertificate, a.server.stapler).quicConfig(),
 		Rejections:        a.rejectionCounter(),
 		StatelessResetKey: sha256.Sum256(fmt.Appendf(key, "minato resets at %s", port.addr)),
 		Admit: func(ctx context.Context, peer netip.AddrPort, closeConn func()) (*nethttp.QUICClient, error) {
@@ -158,7 +158,7 @@ func (a *acceptor) admitQUIC(ctx context.Context, port *http3Port, peer netip.Ad
 	// The TLS handshake finds hello in the context, and fills it in. DescribeConn reads it afterwards.
 	hello := &helloConn{gateway: a.gateway}
 	return &nethttp.QUICClient{
-		Context:           context.WithValue(ctx, helloKey{}, hello),
+		Context:           context.WithValue(ctx, helloConnKey{}, hello),
 		ReadHeaderTimeout: cmp.Or(timeouts.Header, s.cfg.Timeouts.ClientIO),
 		IdleTimeout:       cmp.Or(timeouts.Idle, s.cfg.Timeouts.Idle),
 		DescribeConn: func(state tls.ConnectionState) *message.Conn {
@@ -185,11 +185,11 @@ func (a *acceptor) admitQUIC(ctx context.Context, port *http3Port, peer netip.Ad
 // quicConfig returns the TLS configuration for QUIC. It is the same as for TCP, but rejects server names whose
 // connections are forwarded to a backend as a raw stream.
 func (t *tlsTerminator) quicConfig() *tls.Config {
-	config := t.config.Clone()
+	config := t.defaultConfig.Clone()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		hostConfig, err := t.configForClient(hello)
-		conn := hello.Context().Value(helloKey{}).(*helloConn)
-		if conn.rule != nil {
+		conn := hello.Context().Value(helloConnKey{}).(*helloConn)
+		if conn.passthroughRule != nil {
 			return nil, errPassedThrough
 		}
 		return hostConfig, err

@@ -26,7 +26,7 @@ func (s *Server) startSharedAcceptor(ctx context.Context) (*acceptor, error) {
 	}
 
 	a := newAcceptor(ctx, s, "", nil, plainListeners, tlsListeners)
-	a.ports = route.Ports{HTTP: httpPort, HTTPS: httpsPort}
+	a.sharedPorts = route.Ports{HTTP: httpPort, HTTPS: httpsPort}
 	return a, nil
 }
 

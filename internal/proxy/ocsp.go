@@ -29,11 +29,11 @@ const (
 // responder, and does not count toward maxStaples.
 var ocspAccessMethodDER = []byte{6, 8, 0x2b, 6, 1, 5, 5, 7, 0x30, 1}
 
-// stapler caches OCSP responses for the certificates used in handshakes. Each response is renewed by its own goroutine.
-type stapler struct {
-	ctx  context.Context
-	post func(ctx context.Context, url, contentType string, content []byte, limit int) ([]byte, error)
-	log  *slog.Logger
+// ocspStapler caches OCSP responses for the certificates used in handshakes. Each response is renewed by its own goroutine.
+type ocspStapler struct {
+	ctx      context.Context
+	httpPost func(ctx context.Context, url, contentType string, content []byte, limit int) ([]byte, error)
+	log      *slog.Logger
 
 	renewWG sync.WaitGroup // waits for the renewLoop goroutines, which exit when ctx is done
 	mu      sync.Mutex     // guards staples and the fields of its values
@@ -50,7 +50,7 @@ type staple struct {
 
 // stapleFor returns the OCSP response for a certificate chain, or nil if there is no valid one yet. It never waits for
 // the responder: the first call for a chain starts fetching the response in the background.
-func (s *stapler) stapleFor(chain [][]byte) []byte {
+func (s *ocspStapler) stapleFor(chain [][]byte) []byte {
 	// An OCSP request needs the issuer, which follows the leaf in the chain.
 	if len(chain) < 2 {
 		return nil
@@ -82,7 +82,7 @@ func (s *stapler) stapleFor(chain [][]byte) []byte {
 }
 
 // renewLoop keeps a staple up to date until it is no longer used or s.ctx is done.
-func (s *stapler) renewLoop(key stapleKey, entry *staple, leafDER, issuerDER []byte) {
+func (s *ocspStapler) renewLoop(key stapleKey, entry *staple, leafDER, issuerDER []byte) {
 	leaf, leafErr := x509.ParseCertificate(leafDER)
 	issuer, issuerErr := x509.ParseCertificate(issuerDER)
 	for {
@@ -109,7 +109,7 @@ func (s *stapler) renewLoop(key stapleKey, entry *staple, leafDER, issuerDER []b
 
 // renewStaple fetches a new OCSP response into entry, and returns the delay until the next renewal: half of the
 // response's remaining lifetime, or the retry interval after an error. A failed query keeps the previous response.
-func (s *stapler) renewStaple(entry *staple, leaf, issuer *x509.Certificate) (time.Duration, error) {
+func (s *ocspStapler) renewStaple(entry *staple, leaf, issuer *x509.Certificate) (time.Duration, error) {
 	response, err := s.queryResponder(leaf, issuer)
 	if err != nil {
 		return stapleRetryInterval, err
@@ -128,7 +128,7 @@ func (s *stapler) renewStaple(entry *staple, leaf, issuer *x509.Certificate) (ti
 }
 
 // evictIfIdle removes a staple that has not been used for stapleIdleTTL, and reports whether it did.
-func (s *stapler) evictIfIdle(key stapleKey, entry *staple) bool {
+func (s *ocspStapler) evictIfIdle(key stapleKey, entry *staple) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -141,7 +141,7 @@ func (s *stapler) evictIfIdle(key stapleKey, entry *staple) bool {
 
 // queryResponder returns a verified, current OCSP response for leaf, even if it says that leaf is revoked. It changes
 // the response's NextUpdate to the time until which the response may be used, at most maxStapleAge from now.
-func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
+func (s *ocspStapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response, error) {
 	if len(leaf.OCSPServer) == 0 || leaf.CheckSignatureFrom(issuer) != nil {
 		return nil, errors.New("the certificate names no responder, or its issuer does not follow it in tls.crt")
 	}
@@ -154,7 +154,7 @@ func (s *stapler) queryResponder(leaf, issuer *x509.Certificate) (*ocsp.Response
 	ctx, cancel := context.WithTimeout(s.ctx, stapleTimeout)
 	defer cancel()
 
-	body, err := s.post(ctx, leaf.OCSPServer[0], "application/ocsp-request", request, maxStapleSize)
+	body, err := s.httpPost(ctx, leaf.OCSPServer[0], "application/ocsp-request", request, maxStapleSize)
 	if err != nil {
 		return nil, fmt.Errorf("ask %.200s: %w", leaf.OCSPServer[0], err)
 	}

@@ -46,7 +46,7 @@ func signedBy(t *testing.T, parent *signer, valid time.Duration, usage ...x509.E
 
 // stapling is a stapler whose responder gives answers that are valid for two hours, unless change says otherwise.
 type stapling struct {
-	*stapler
+	*ocspStapler
 	ca    *signer
 	chain [][]byte
 
@@ -64,8 +64,8 @@ type reply struct {
 func startStapling(t *testing.T) *stapling {
 	s := &stapling{ca: signedBy(t, nil, time.Hour), change: func(*reply) {}}
 	s.chain = [][]byte{signedBy(t, s.ca, time.Hour).Raw, s.ca.Raw}
-	s.stapler = &stapler{ctx: t.Context(), log: slog.New(slog.DiscardHandler), staples: map[stapleKey]*staple{},
-		post: func(ctx context.Context, _, _ string, _ []byte, _ int) ([]byte, error) {
+	s.ocspStapler = &ocspStapler{ctx: t.Context(), log: slog.New(slog.DiscardHandler), staples: map[stapleKey]*staple{},
+		httpPost: func(ctx context.Context, _, _ string, _ []byte, _ int) ([]byte, error) {
 			r := reply{by: s.ca, Response: ocsp.Response{SerialNumber: big.NewInt(7), ThisUpdate: time.Now(),
 				NextUpdate: time.Now().Add(2 * time.Hour)}}
 			s.guard.Lock()

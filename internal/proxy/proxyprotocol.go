@@ -23,10 +23,10 @@ const proxyHeaderTimeout = 5 * time.Second
 // proxyHeaderPolicy controls how to treat the PROXY protocol header with which a load balancer passes on its client's
 // address. Versions 1 and 2 are supported; see doc/proxy-protocol.txt at haproxy.org.
 type proxyHeaderPolicy struct {
-	timeout   time.Duration
-	trusted   bool                          // use the addresses in the header
-	optional  bool                          // accept a connection without a header
-	trustedBy func(*model.ProxyConfig) bool // becomes message.Conn.TrustsProxyHeader
+	timeout           time.Duration
+	trustAddresses    bool                          // use the addresses in the header
+	allowMissing      bool                          // accept a connection without a header
+	isTrustedByConfig func(*model.ProxyConfig) bool // becomes message.Conn.TrustsProxyHeader
 }
 
 // acceptProxyHeader reads the PROXY protocol header of a new connection, if its peer is expected to send one.
@@ -38,9 +38,9 @@ func (s *Server) acceptProxyHeader(conn *clientConn, cfg *model.ProxyConfig) err
 
 	// The settings can change while the connection is open, so give later requests a way to check the trust again.
 	peer := conn.meta.SocketAddr
-	policy.trustedBy = func(current *model.ProxyConfig) bool {
+	policy.isTrustedByConfig = func(current *model.ProxyConfig) bool {
 		currentPolicy, stillExpected := s.proxyHeaderPolicyFor(peer, current)
-		return stillExpected && currentPolicy.trusted
+		return stillExpected && currentPolicy.trustAddresses
 	}
 
 	var err error
@@ -62,17 +62,17 @@ func (s *Server) proxyHeaderPolicyFor(
 	// The proxy-wide ranges override the class's settings. They also apply at the address that all classes share.
 	globalRanges := s.cfg.ProxyProtocol
 	if len(globalRanges) > 0 || cfg == nil || cfg.Placement == model.AtSharedAddress {
-		policy.trusted = true
+		policy.trustAddresses = true
 		return policy, model.PrefixesContain(globalRanges, peer.WithZone(""))
 	}
 
 	// Otherwise the class or Gateway decides. An ingress-nginx class that enables the protocol expects the header from
 	// every peer, but uses it only from trusted ones.
-	policy.trusted = model.PrefixesContain(cfg.TrustedProxies.Ranges, peer.WithZone(""))
+	policy.trustAddresses = model.PrefixesContain(cfg.TrustedProxies.Ranges, peer.WithZone(""))
 	// The proxy sends no header when it calls one of its own hosts for auth-url.
-	policy.optional = slices.Contains(s.cfg.Addrs, peer)
+	policy.allowMissing = slices.Contains(s.cfg.Addrs, peer)
 	if !cfg.IsTakenOver() { // as with the global ranges, untrusted peers connect without a header
-		return policy, cfg.TrustedProxies.ProxyProtocol && policy.trusted
+		return policy, cfg.TrustedProxies.ProxyProtocol && policy.trustAddresses
 	}
 	return policy, cfg.TrustedProxies.ProxyProtocol
 }
@@ -85,14 +85,14 @@ func (p proxyHeaderPolicy) readHeader(c net.Conn, meta *message.Conn) (_ net.Con
 	}
 
 	r := bufio.NewReaderSize(c, 128)
-	if !p.optional || !lacksProxyHeader(r) {
+	if !p.allowMissing || !lacksProxyHeader(r) {
 		var src, dst netip.AddrPort
 		src, dst, err = readProxyHeader(r)
-		if src.IsValid() && p.trusted {
+		if src.IsValid() && p.trustAddresses {
 			meta.Peer = src.Addr().Unmap()
 			meta.PeerPort = src.Port()
 			meta.LocalPort = dst.Port()
-			meta.TrustsProxyHeader = p.trustedBy
+			meta.TrustsProxyHeader = p.isTrustedByConfig
 		}
 	}
 

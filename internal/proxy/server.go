@@ -161,16 +161,16 @@ type Server struct {
 	chain         *filter.Chain
 	routes        atomic.Pointer[filter.Routes]
 	routesChanged chan struct{} // wakes up Run
-	published     atomic.Bool   // Publish has applied a snapshot
-	state         atomic.Pointer[listenState]
+	hasPublished  atomic.Bool   // Publish has applied a snapshot
+	listenState   atomic.Pointer[listenState]
 	cancelDials   context.CancelFunc
 
 	gatewayPorts, classPorts *targetPorts
-	classEntries             classEntryPoints
+	classEntryPoints         classEntryPoints
 
-	streams *stream.Server
-	stapler *stapler
-	http3   http3State
+	streamServer *stream.Server
+	stapler      *ocspStapler
+	http3        http3State
 
 	latestSnapshot atomic.Pointer[model.Snapshot] // also set by Withdraw, to apply new source ranges early
 
@@ -225,12 +225,12 @@ func New(cfg Config) (*Server, error) {
 	})
 	dialer.OnEject = s.chain.ReportEjection
 
-	s.streams = newStreamServer(s)
-	s.stapler = &stapler{ctx: dialCtx, post: s.chain.Resolver.Post, log: cfg.Log, staples: map[stapleKey]*staple{}}
+	s.streamServer = newStreamServer(s)
+	s.stapler = &ocspStapler{ctx: dialCtx, httpPost: s.chain.Resolver.Post, log: cfg.Log, staples: map[stapleKey]*staple{}}
 	s.Collector = newCollector(s)
 
 	s.routes.Store(&filter.Routes{Plan: s.latestPlan, Pools: upstream.NewPools(dialer)})
-	s.state.Store(&listenState{})
+	s.listenState.Store(&listenState{})
 	s.latestSnapshot.Store(model.EmptySnapshot())
 	return s, nil
 }
@@ -261,32 +261,32 @@ func (s *Server) newDialer(ctx context.Context) *upstream.Dialer {
 
 // Listening reports whether the Server accepts requests for Ingresses. On a node it listens only while there is an
 // Ingress to serve, which leaves the ports free for other processes until then.
-func (s *Server) Listening() bool { return s.state.Load().isListening() }
+func (s *Server) Listening() bool { return s.listenState.Load().isListening() }
 
 // ListenPorts returns the ports on which Ingresses are served, or zero while the Server is not listening. known is
 // false until the listeners match the routes, such as right after startup.
 func (s *Server) ListenPorts() (ports route.Ports, known bool) {
-	state := s.state.Load()
-	shouldListen := !s.isIdle()
+	state := s.listenState.Load()
+	shouldListen := !s.hasNothingToServe()
 	upToDate := state.problem != "" || state.isListening() == shouldListen
-	return state.ports, upToDate && s.published.Load()
+	return state.ports, upToDate && s.hasPublished.Load()
 }
 
-// isIdle reports whether there is no reason to listen. On a node, that is the case while there are no Ingresses. A pod
+// hasNothingToServe reports whether there is no reason to listen. On a node, that is the case while there are no Ingresses. A pod
 // waits only for its first routes, so that it does not respond to valid requests with 404.
-func (s *Server) isIdle() bool {
+func (s *Server) hasNothingToServe() bool {
 	if s.cfg.Pod != nil {
-		return !s.published.Load()
+		return !s.hasPublished.Load()
 	}
 	return s.Plan().Empty()
 }
 
 // Problem describes the ports that the Server should serve but cannot. It returns "" if there are none.
 func (s *Server) Problem() string {
-	problems := []string{s.state.Load().problem}
+	problems := []string{s.listenState.Load().problem}
 	problems = append(problems, s.classPorts.allProblems()...)
 	problems = append(problems, s.gatewayPorts.allProblems()...)
-	problems = append(problems, s.streams.Problems()...)
+	problems = append(problems, s.streamServer.Problems()...)
 	problems = append(problems, s.http3.allProblems()...)
 
 	plan := s.Plan()
@@ -303,9 +303,9 @@ func (s *Server) Problem() string {
 	return strings.Join(problems, "; ")
 }
 
-// setState stores the state of the shared listeners. If the state has changed, it logs any problem and calls OnChange.
-func (s *Server) setState(next listenState) {
-	old := s.state.Swap(&next)
+// setListenState stores the state of the shared listeners. If the state has changed, it logs any problem and calls OnChange.
+func (s *Server) setListenState(next listenState) {
+	old := s.listenState.Swap(&next)
 	if *old == next {
 		return
 	}
@@ -325,45 +325,45 @@ func (s *Server) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { s.gatewayPorts.run(ctx) })
 	wg.Go(func() { s.classPorts.run(ctx) })
-	wg.Go(func() { s.streams.Run(ctx, s.streamGracePeriod) })
+	wg.Go(func() { s.streamServer.Run(ctx, s.streamGracePeriod) })
 
 	// active serves the shared Ingress address. It is nil while not listening, and its methods then do nothing.
 	var active *acceptor
 	for {
 		// Listen only while there is something to serve.
 		var retry <-chan time.Time
-		if s.isIdle() {
-			s.setState(listenState{})
+		if s.hasNothingToServe() {
+			s.setListenState(listenState{})
 			active.stop(min(s.cfg.GracePeriod, shortGracePeriod), 0)
 			active = nil
 		} else if active == nil {
 			var err error
 			active, err = s.startSharedAcceptor(ctx)
 			if err != nil {
-				s.setState(listenState{problem: noIngressPrefix + err.Error()})
+				s.setListenState(listenState{problem: notServingMessagePrefix + err.Error()})
 				retry = time.After(listenRetryInterval)
 			} else {
-				s.setState(listenState{ports: active.ports})
+				s.setListenState(listenState{ports: active.sharedPorts})
 			}
 		}
 		active.syncHTTP3()
 
 		select {
 		case <-ctx.Done():
-			s.setState(listenState{})
+			s.setListenState(listenState{})
 			active.stop(s.shutdownTimeouts())
 			return nil
 		case <-s.routesChanged:
 		case <-retry:
 		case err := <-active.listenErrors(): // drop the connections; the next iteration listens again
-			s.setState(listenState{problem: noIngressPrefix + err.Error()})
+			s.setListenState(listenState{problem: notServingMessagePrefix + err.Error()})
 			active.stop(0, 0)
 			active = nil
 		}
 	}
 }
 
-const noIngressPrefix = "no Ingress is served: "
+const notServingMessagePrefix = "no Ingress is served: "
 
 // shutdownTimeouts returns the grace period and linger time with which acceptors are stopped when Run ends.
 func (s *Server) shutdownTimeouts() (grace, linger time.Duration) {

@@ -23,13 +23,13 @@ var (
 // it is called only if its result matters.
 func (a *acceptor) checkPeer(peer netip.Addr, cameThroughService func() bool) error {
 	s := a.server
-	if a.gateway == nil && !s.sourceRangesAdmit(a.entry.class, peer) {
+	if a.gateway == nil && !s.sourceRangesAdmit(a.entryPoint.class, peer) {
 		return errOutsideSourceRanges
 	}
 
 	// The source ranges of a Gateway or a class with a dedicated address are enforced at its Service. So a client from
 	// outside the cluster must not bypass that Service by connecting to a node's address.
-	hasDedicatedAddress := a.gateway != nil || a.entry.class != ""
+	hasDedicatedAddress := a.gateway != nil || a.entryPoint.class != ""
 	if hasDedicatedAddress && s.cfg.Pod == nil && !cameThroughService() && !s.isClusterAddr(peer) {
 		return errBypassedService
 	}

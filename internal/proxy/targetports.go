@@ -29,7 +29,7 @@ func (s *Server) ListensOnTargetPort(port uint16) (listening, known bool) {
 	defer ports.mu.Unlock()
 
 	problem, attempted := ports.problems[port]
-	return attempted && problem == "", ports.synced
+	return attempted && problem == "", ports.triedAllPorts
 }
 
 // GatewaysSynced reports whether the Server has tried to open the target ports of all Gateways and classes once.
@@ -42,16 +42,16 @@ func (s *Server) GatewaysSynced() bool {
 // targetPorts opens and closes the target ports of either Gateways or classes to match the plan. Each port has its own
 // goroutine, so that one port never blocks another.
 type targetPorts struct {
-	server    *Server
-	changed   wake.Signal // notified after Publish, once the plan is known to list every port
-	diffPorts portDiffFunc
+	server      *Server
+	planChanged wake.Signal // notified after Publish, once the plan is known to list every port
+	diffPorts   portDiffFunc
 
 	sockets  map[uint16]*targetSocket // accessed only by the run goroutine
 	socketWG sync.WaitGroup
 
-	mu       sync.Mutex
-	problems map[uint16]string // has an entry for each attempted port; "" means that it is listening
-	synced   bool
+	mu            sync.Mutex
+	problems      map[uint16]string // has an entry for each attempted port; "" means that it is listening
+	triedAllPorts bool
 }
 
 // portDiffFunc calls update for each target port that may differ between two plans. owner is nil if the port is unused
@@ -87,33 +87,33 @@ func (o portOwner) String() string {
 // targetSocket is the state of a target port for as long as it has the same owner.
 type targetSocket struct {
 	portOwner
-	number   uint16
-	changed  wake.Signal   // notified when the port's settings may have changed
-	removed  chan struct{} // closed when the plan no longer assigns the port to this owner
-	released chan struct{} // closed when the listeners are closed, so that the port can be reused
+	port            uint16
+	settingsChanged wake.Signal   // notified when the port's settings may have changed
+	removed         chan struct{} // closed when the plan no longer assigns the port to this owner
+	portReleased    chan struct{} // closed when the listeners are closed, so that the port can be reused
 }
 
 func newTargetPorts(s *Server, diffPorts portDiffFunc) *targetPorts {
 	return &targetPorts{
-		server:    s,
-		changed:   wake.New(),
-		diffPorts: diffPorts,
-		sockets:   map[uint16]*targetSocket{},
-		problems:  map[uint16]string{},
+		server:      s,
+		planChanged: wake.New(),
+		diffPorts:   diffPorts,
+		sockets:     map[uint16]*targetSocket{},
+		problems:    map[uint16]string{},
 	}
 }
 
 // run reconciles the sockets with each published plan until ctx is done. It returns after all connections have closed.
 func (t *targetPorts) run(ctx context.Context) {
 	defer t.socketWG.Wait()
-	defer t.setSynced(false)
+	defer t.setTriedAllPorts(false)
 
 	applied := route.New(model.EmptySnapshot())
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.changed:
+		case <-t.planChanged:
 		}
 
 		// Open and close ports to match the new plan. Report it as synced once each new port has been tried.
@@ -125,7 +125,7 @@ func (t *targetPorts) run(ctx context.Context) {
 		firstAttempts.Wait()
 
 		applied = plan
-		t.setSynced(true)
+		t.setTriedAllPorts(true)
 	}
 }
 
@@ -137,7 +137,7 @@ func (t *targetPorts) updateSocket(
 ) {
 	if old := t.sockets[number]; old != nil {
 		if owner != nil && *owner == old.portOwner {
-			old.changed.Notify()
+			old.settingsChanged.Notify()
 			return
 		}
 		t.removeSocket(old)
@@ -147,11 +147,11 @@ func (t *targetPorts) updateSocket(
 	}
 
 	socket := &targetSocket{
-		portOwner: *owner,
-		number:    number,
-		changed:   wake.New(),
-		removed:   make(chan struct{}),
-		released:  make(chan struct{}),
+		portOwner:       *owner,
+		port:            number,
+		settingsChanged: wake.New(),
+		removed:         make(chan struct{}),
+		portReleased:    make(chan struct{}),
 	}
 	t.sockets[number] = socket
 	firstAttempts.Add(1)
@@ -161,11 +161,11 @@ func (t *targetPorts) updateSocket(
 // removeSocket stops a socket, and waits until its port is free. Its connections drain in the background.
 func (t *targetPorts) removeSocket(socket *targetSocket) {
 	close(socket.removed)
-	<-socket.released
-	delete(t.sockets, socket.number)
+	<-socket.portReleased
+	delete(t.sockets, socket.port)
 
 	t.mu.Lock()
-	delete(t.problems, socket.number)
+	delete(t.problems, socket.port)
 	t.mu.Unlock()
 	t.server.cfg.OnChange()
 }
@@ -190,7 +190,7 @@ func (t *targetPorts) serveSocket(ctx context.Context, socket *targetSocket, onA
 
 		select {
 		case <-retry: // try to listen again
-		case <-socket.changed: // HTTP/3 may have been enabled or disabled
+		case <-socket.settingsChanged: // HTTP/3 may have been enabled or disabled
 		case err := <-active.listenErrors(): // drop the connections; the next iteration listens again
 			t.reportProblem(socket, err)
 			active.stop(0, 0)
@@ -212,13 +212,13 @@ func (s *targetSocket) releaseAndDrain(active *acceptor, grace, linger time.Dura
 	if active != nil {
 		closeAll(active.listeners)
 	}
-	close(s.released)
+	close(s.portReleased)
 	active.stop(grace, linger)
 }
 
 // startAcceptor opens a target port on all addresses, and starts serving it for its Gateway or class.
 func (t *targetPorts) startAcceptor(ctx context.Context, socket *targetSocket) (*acceptor, error) {
-	listeners, _, err := t.server.listenOnAllAddrs(ctx, socket.number, socket.number)
+	listeners, _, err := t.server.listenOnAllAddrs(ctx, socket.port, socket.port)
 	if err != nil {
 		return nil, err
 	}
@@ -246,8 +246,8 @@ func (t *targetPorts) reportProblem(socket *targetSocket, err error) {
 	}
 
 	t.mu.Lock()
-	previous, attempted := t.problems[socket.number]
-	t.problems[socket.number] = problem
+	previous, attempted := t.problems[socket.port]
+	t.problems[socket.port] = problem
 	t.mu.Unlock()
 	if attempted && previous == problem {
 		return
@@ -263,13 +263,13 @@ func (t *targetPorts) reportProblem(socket *targetSocket, err error) {
 	t.server.cfg.OnChange()
 }
 
-// setSynced records whether all ports have been tried once, and calls OnChange if that has changed. It skips the call
+// setTriedAllPorts records whether all ports have been tried once, and calls OnChange if that has changed. It skips the call
 // for classes if none of them has a target port, because then nothing waits for those ports.
-func (t *targetPorts) setSynced(synced bool) {
+func (t *targetPorts) setTriedAllPorts(tried bool) {
 	t.mu.Lock()
-	changed := t.synced != synced
+	changed := t.triedAllPorts != tried
 	noClassPorts := t == t.server.classPorts && len(t.problems) == 0
-	t.synced = synced
+	t.triedAllPorts = tried
 	t.mu.Unlock()
 
 	if changed && !noClassPorts {

@@ -21,16 +21,16 @@ var cipherSuites = model.ClientCipherSuites.IDs()
 // tlsTerminator performs TLS handshakes with clients, using the certificates of the current plan.
 type tlsTerminator struct {
 	plan            func() *route.Plan
-	config          *tls.Config
-	stapler         *stapler
+	defaultConfig   *tls.Config
+	stapler         *ocspStapler
 	needsRawTLSConn bool // net/http needs the unwrapped *tls.Conn to serve HTTP/2
 
-	listeners listenerConfigs
+	listenerConfigs listenerConfigs
 }
 
-func newTLSTerminator(plan func() *route.Plan, defaultCert *tls.Certificate, stapler *stapler) *tlsTerminator {
+func newTLSTerminator(plan func() *route.Plan, defaultCert *tls.Certificate, stapler *ocspStapler) *tlsTerminator {
 	t := &tlsTerminator{plan: plan, stapler: stapler}
-	t.config = &tls.Config{
+	t.defaultConfig = &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		CipherSuites:       cipherSuites,
 		NextProtos:         []string{"h2", "http/1.1"},
@@ -58,7 +58,7 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	// hello carries the state of the handshake. If the connection is read through it, it also records the ClientHello.
 	// That is needed only on ports where passthrough is possible.
 	batchConn := &wire.BatchConn{Conn: conn.Conn}
-	hello := &helloConn{Conn: batchConn, gateway: conn.meta.Gateway, postgres: conn.meta.Postgres}
+	hello := &helloConn{Conn: batchConn, gateway: conn.meta.Gateway, sentPostgresSSLRequest: conn.meta.Postgres}
 	transport := net.Conn(batchConn)
 	if hello.gateway != nil || t.plan().Port(route.IngressPort(tlsPort)).HasPassthrough {
 		transport = hello
@@ -66,13 +66,13 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 
 	// configForClient finds hello in the context. It aborts the handshake with errPassedThrough if the backend terminates
 	// TLS, and the recorded bytes are then put back for the backend.
-	tlsConn := tls.Server(transport, t.config)
-	ctx := context.WithValue(context.Background(), helloKey{}, hello)
+	tlsConn := tls.Server(transport, t.defaultConfig)
+	ctx := context.WithValue(context.Background(), helloConnKey{}, hello)
 	err := tlsConn.HandshakeContext(ctx)
 	if errors.Is(err, errPassedThrough) {
-		conn.Conn = wire.WithPrefix(conn.Conn, hello.recorded)
+		conn.Conn = wire.WithPrefix(conn.Conn, hello.recordedHello)
 		conn.meta.ServerName = hello.serverName
-		conn.passthrough = hello.rule
+		conn.passthroughRule = hello.passthroughRule
 		return nil
 	}
 	if headerErr, ok := errors.AsType[tls.RecordHeaderError](err); ok && headerErr.Conn != nil {
@@ -83,9 +83,9 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	// The proxy terminates TLS. If the handshake has failed, the fields below are set anyway, and err is returned.
 	state := tlsConn.ConnectionState()
 	hello.recordSession(conn.meta, &state)
-	conn.meta.Postgres = hello.postgres || state.NegotiatedProtocol == postgres.ALPN
+	conn.meta.Postgres = hello.sentPostgresSSLRequest || state.NegotiatedProtocol == postgres.ALPN
 	conn.isHTTP2 = state.NegotiatedProtocol == "h2"
-	conn.passthrough = hello.rule
+	conn.passthroughRule = hello.passthroughRule
 	conn.tlsTerminated = true
 
 	// net/http recognizes HTTP/2 only on a plain *tls.Conn, so in that case writes are batched in the background.
@@ -100,29 +100,29 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 // errPassedThrough aborts the proxy's own handshake when the backend terminates TLS.
 var errPassedThrough = errors.New("the backend terminates TLS")
 
-// helloKey is the context key for the helloConn of a handshake. ClientHelloInfo.Conn cannot be used for this, because
+// helloConnKey is the context key for the helloConn of a handshake. ClientHelloInfo.Conn cannot be used for this, because
 // the helloConn is part of the connection only where passthrough is possible.
-type helloKey struct{}
+type helloConnKey struct{}
 
 // configForClient implements tls.Config.GetConfigForClient. It selects the TLS configuration or passthrough by the
 // server name, and stores the result in the handshake's helloConn.
 func (t *tlsTerminator) configForClient(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	conn := hello.Context().Value(helloKey{}).(*helloConn)
+	conn := hello.Context().Value(helloConnKey{}).(*helloConn)
 	conn.helloReceived = true
 	conn.serverName = table.NormalizeHost(hello.ServerName)
 
 	var config *tls.Config
 	var err error
 	if conn.gateway != nil {
-		config, conn.rule, err = t.gatewayConfigForClient(conn, hello.SupportedProtos)
+		config, conn.passthroughRule, err = t.gatewayConfigForClient(conn, hello.SupportedProtos)
 	} else {
-		config, conn.rule, err = t.ingressConfigForClient(conn)
+		config, conn.passthroughRule, err = t.ingressConfigForClient(conn)
 	}
 
 	// After an error, suppress the TLS alert. After a success, the recorded ClientHello is no longer needed.
 	conn.discardWrites = err != nil
 	if err == nil {
-		conn.recorded = nil
+		conn.recordedHello = nil
 	}
 	return config, err
 }
@@ -144,14 +144,14 @@ func (t *tlsTerminator) ingressConfigForClient(conn *helloConn) (*tls.Config, *t
 // so that those bytes can be replayed to a backend if the server name (SNI) selects passthrough.
 type helloConn struct {
 	net.Conn
-	gateway       *message.GatewayPort // nil on the Ingress port
-	recorded      []byte
-	postgres      bool // the client sent a PostgreSQL SSLRequest
-	helloReceived bool
-	discardWrites bool // the proxy has abandoned the handshake
-	serverName    string
-	certRequested bool        // an Ingress host asked for a client certificate
-	rule          *table.Rule // set if the connection is forwarded as a raw stream
+	gateway                *message.GatewayPort // nil on the Ingress port
+	recordedHello          []byte
+	sentPostgresSSLRequest bool // the client sent a PostgreSQL SSLRequest
+	helloReceived          bool
+	discardWrites          bool // the proxy has abandoned the handshake
+	serverName             string
+	certRequested          bool        // an Ingress host asked for a client certificate
+	passthroughRule        *table.Rule // set if the connection is forwarded as a raw stream
 }
 
 // recordSession stores the result of the handshake in meta.
@@ -174,7 +174,7 @@ func (c *helloConn) recordSession(meta *message.Conn, state *tls.ConnectionState
 func (c *helloConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !c.helloReceived {
-		c.recorded = append(c.recorded, p[:n]...)
+		c.recordedHello = append(c.recordedHello, p[:n]...)
 	}
 	return n, err
 }

@@ -60,8 +60,8 @@ func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) messag
 
 	// Reuse an idle encoder of this encoding and level, or else create one.
 	level = min(level, maxLevel)
-	s := &compressedStream{Stream: plain, running: &e[c].running, idle: &e[c].idle[level]}
-	s.encoder, _ = s.idle.Get().(encoder)
+	s := &compressedStream{Stream: plain, runningEncoders: &e[c].running, idleEncoders: &e[c].idle[level]}
+	s.encoder, _ = s.idleEncoders.Get().(encoder)
 	switch {
 	case s.encoder != nil:
 		s.encoder.Reset(&s.out)
@@ -77,9 +77,9 @@ func (e *EncoderPool) Encode(c Encoding, level int, plain message.Stream) messag
 // events are not delayed.
 type compressedStream struct {
 	message.Stream
-	encoder encoder // nil once released
-	running *atomic.Int32
-	idle    *sync.Pool
+	encoder         encoder // nil once released
+	runningEncoders *atomic.Int32
+	idleEncoders    *sync.Pool
 
 	out        bytes.Buffer
 	needsFlush bool  // the encoder holds input that it has not yet written to s.out
@@ -135,10 +135,10 @@ func (s *compressedStream) releaseEncoder() {
 		return
 	}
 	if s.err == io.EOF {
-		s.idle.Put(s.encoder)
+		s.idleEncoders.Put(s.encoder)
 	}
 	s.encoder = nil
-	s.running.Add(-1)
+	s.runningEncoders.Add(-1)
 }
 
 func (s *compressedStream) Close() error {

@@ -55,7 +55,7 @@ type requestReport struct {
 // closeResponse closes the response body, which also invalidates the response header. For an ingress-nginx class it
 // first measures the status line and headers, and copies the header if the access log needs it.
 func (x *exchange) closeResponse() (headSize int64) {
-	if x.nginxClass != nil && !x.dropped {
+	if x.nginxClass != nil && !x.closeWithoutResponse {
 		headSize = responseHeadSize(&x.response)
 		if x.nginxClass.AccessLog != nil && x.nginxClass.AccessLog.UsesSentHeaders {
 			x.response.Header = x.response.Header.Clone()
@@ -66,9 +66,9 @@ func (x *exchange) closeResponse() (headSize int64) {
 	return headSize
 }
 
-// reportToClass writes a finished request to the access log and metrics of its ingress-nginx class. headSize is the
+// reportToNginxClass writes a finished request to the access log and metrics of its ingress-nginx class. headSize is the
 // result of closeResponse.
-func (x *exchange) reportToClass(outcome record.Request, headSize int64) {
+func (x *exchange) reportToNginxClass(outcome record.Request, headSize int64) {
 	report := requestReport{exchange: x, outcome: outcome, totalBytesSent: headSize + outcome.BytesSent}
 	if x.call.Trace != nil {
 		report.attempts = x.call.Trace.Attempts

@@ -5,7 +5,7 @@ import "net/http"
 // setAffinityCookie sets the session affinity cookie, which routes the client's later requests to the same endpoint.
 func setAffinityCookie(x *exchange) {
 	affinity := x.policy.Affinity
-	if affinity == nil || x.source != fromBackend || x.errorPageStatus != 0 {
+	if affinity == nil || x.responseSource != fromBackend || x.errorPageStatus != 0 {
 		return
 	}
 	// The request went to a canary, which is exempt from sessions.

@@ -18,13 +18,13 @@ const envoyRemoveHeader = "X-Envoy-Auth-Headers-To-Remove"
 
 // authResponseOnlyHeaders describe the auth server's response itself. They are not copied to the backend request by
 // default, because they would change its meaning.
-var authResponseOnlyHeaders = message.NewNameSet("Content-Type", "Content-Encoding", "Date", "Trailer", passesHeader,
+var authResponseOnlyHeaders = message.NewNameSet("Content-Type", "Content-Encoding", "Date", "Trailer", loopTokenHeader,
 	envoyRemoveHeader)
 
 // checkExternalAuth sends a subrequest to the server in the auth-url annotation. Only a 2xx status allows the request.
 func checkExternalAuth(x *exchange, auth *model.ExternalAuth) *denial {
 	result, err := fetchExternalAuth(x, auth)
-	x.authHeader = result.Header
+	x.authResponseHeader = result.Header
 
 	switch {
 	case result.Status >= 200 && result.Status < 300:
@@ -127,7 +127,7 @@ func newAuthRequest(x *exchange, auth *model.ExternalAuth) *message.Request {
 	}
 
 	// Set the loop tokens last, so that no configured header can replace them.
-	req.Header.Del(passesHeader)
+	req.Header.Del(loopTokenHeader)
 	x.addLoopToken(&req.Header)
 	return req
 }
@@ -164,9 +164,9 @@ func (x *exchange) copyProxyAuthorization(h *message.Header) {
 	}
 }
 
-// passAuthHeaders copies the configured headers from the auth server's response to the backend request. auth may be
+// copyAuthHeadersToBackend copies the configured headers from the auth server's response to the backend request. auth may be
 // nil.
-func (x *exchange) passAuthHeaders(auth *model.ExternalAuth) {
+func (x *exchange) copyAuthHeadersToBackend(auth *model.ExternalAuth) {
 	if auth == nil {
 		return
 	}
@@ -174,7 +174,7 @@ func (x *exchange) passAuthHeaders(auth *model.ExternalAuth) {
 	// A Gateway filter that lists no headers passes all of them.
 	names := slices.Clip(auth.ResponseHeaders)
 	if auth.Filter != nil && len(names) == 0 {
-		for _, field := range x.authHeader {
+		for _, field := range x.authResponseHeader {
 			if !authResponseOnlyHeaders.Has(field.Name) {
 				names = append(names, field.Name)
 			}
@@ -185,14 +185,14 @@ func (x *exchange) passAuthHeaders(auth *model.ExternalAuth) {
 	// See isUnsafeHeaderName.
 	toRemove := slices.Clip(names)
 	if auth.Filter != nil {
-		for list := range x.authHeader.Values(envoyRemoveHeader) {
+		for list := range x.authResponseHeader.Values(envoyRemoveHeader) {
 			listed := strings.Fields(strings.ReplaceAll(list, ",", " "))
 			toRemove = append(toRemove, listed...)
 		}
 	}
 	x.out.Header = slices.DeleteFunc(x.out.Header, func(f message.Field) bool {
 		isAlias := func(name string) bool { return isHeaderAlias(name, f.Name) }
-		return !f.Is(passesHeader) && slices.ContainsFunc(toRemove, isAlias)
+		return !f.Is(loopTokenHeader) && slices.ContainsFunc(toRemove, isAlias)
 	})
 
 	if auth.Filter == nil {
@@ -206,10 +206,10 @@ func (x *exchange) passAuthHeaders(auth *model.ExternalAuth) {
 // repeated headers into one line, because ingress-nginx does so and many backends read only one line.
 func (x *exchange) addJoinedAuthHeaders(names []string) {
 	for i, name := range names {
-		field := message.Field{Name: name, Value: x.authHeader.Join(name)}
+		field := message.Field{Name: name, Value: x.authResponseHeader.Join(name)}
 		if field.Is("Cookie") && x.nginxClass == nil {
 			// ingress-nginx joins cookies with commas, which merges them into a single cookie.
-			field.Value = x.authHeader.JoinWith(name, "; ")
+			field.Value = x.authResponseHeader.JoinWith(name, "; ")
 		}
 
 		// Skip a name that was already listed earlier.
@@ -221,7 +221,7 @@ func (x *exchange) addJoinedAuthHeaders(names []string) {
 
 // addAuthHeaders adds the named headers of the auth response to the backend request line by line, except Host.
 func (x *exchange) addAuthHeaders(names []string) {
-	for _, field := range x.authHeader {
+	for _, field := range x.authResponseHeader {
 		for _, name := range names {
 			if field.Is(name) && !field.Is("Host") {
 				x.out.Header.Add(name, field.Value)

@@ -35,7 +35,7 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 		return x.reject(denied.status, denied.reason)
 	}
 	if result.Status == http.StatusOK {
-		x.authHeader = result.Header
+		x.authResponseHeader = result.Header
 		return false
 	}
 
@@ -51,13 +51,13 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 
 // newAuthFilterRequest builds the subrequest for an ExternalAuth server, with only the headers that the filter allows.
 func newAuthFilterRequest(x *exchange, filter *model.AuthFilter) *message.Request {
-	header := x.appendForwardedHeader(nil)
+	header := x.appendUpstreamHeaders(nil)
 	if filter.AfterHeaderFilter {
 		x.modifyHeader(&header, x.policy.RequestHeaders)
 	}
 	x.copyProxyAuthorization(&header)
 	header = slices.DeleteFunc(header, func(field message.Field) bool {
-		return !slices.ContainsFunc(filter.Headers, field.Is) && !field.Is(passesHeader)
+		return !slices.ContainsFunc(filter.Headers, field.Is) && !field.Is(loopTokenHeader)
 	})
 
 	// Send the normalized host that was used for routing, so that "ADMIN.example.com." cannot bypass the server's rules.

@@ -17,26 +17,26 @@ func limitResponseRate(x *exchange) {
 	}
 
 	body.Stream = &rateLimitedStream{
-		Stream:         body.Stream,
-		ctx:            x.ctx,
-		limiter:        rate.NewLimiter(rate.Limit(bytesPerSecond), bytesPerSecond),
-		unlimitedBytes: x.policy.ResponseRateAfter,
+		Stream:               body.Stream,
+		ctx:                  x.ctx,
+		limiter:              rate.NewLimiter(rate.Limit(bytesPerSecond), bytesPerSecond),
+		unthrottledBytesLeft: x.policy.ResponseRateAfter,
 	}
 }
 
 type rateLimitedStream struct {
 	message.Stream
-	ctx            context.Context
-	limiter        *rate.Limiter
-	unlimitedBytes int // bytes that may still be read before the limit applies
+	ctx                  context.Context
+	limiter              *rate.Limiter
+	unthrottledBytesLeft int // bytes that may still be read before the limit applies
 }
 
-func (s *rateLimitedStream) Ready() bool { return s.unlimitedBytes > 0 && s.Stream.Ready() }
+func (s *rateLimitedStream) Ready() bool { return s.unthrottledBytesLeft > 0 && s.Stream.Ready() }
 
 func (s *rateLimitedStream) Read(p []byte) (int, error) {
-	if s.unlimitedBytes > 0 {
-		n, err := s.Stream.Read(p[:min(len(p), s.unlimitedBytes)])
-		s.unlimitedBytes -= n
+	if s.unthrottledBytesLeft > 0 {
+		n, err := s.Stream.Read(p[:min(len(p), s.unthrottledBytesLeft)])
+		s.unthrottledBytesLeft -= n
 		return n, err
 	}
 

@@ -15,11 +15,11 @@ import (
 // With HTTP/2, net/http sends the end of a response after the handler returns. It holds that memory for as long as the
 // client does not read. Waiting in the handler would keep the memory in the budget, but costs an extra frame.
 //
-// So only one in flushSampleRate responses waits, and it reserves responseTailMemory for each of the others too.
+// So only one in responsesPerFlushWait responses waits, and it reserves unsentResponseMemory for each of the others too.
 // minato's own package http2 always waits. With it, the same reservation covers the connection's buffers.
 const (
-	flushSampleRate    = 32
-	responseTailMemory = 32 << 10
+	responsesPerFlushWait = 32
+	unsentResponseMemory  = 32 << 10
 )
 
 // acquireBudget reserves resources for the request from the Budget, and responds with 503 if it is exhausted. Only the
@@ -35,11 +35,11 @@ func acquireBudget(x *exchange) bool {
 	x.budgetChecked = true
 
 	// Add up the memory that the request needs beyond the usual reservation. On HTTP/2 and HTTP/3 (Multiplexed), a random
-	// sample of requests reserves memory for the unsent ends of all responses; see flushSampleRate.
+	// sample of requests reserves memory for the unsent ends of all responses; see responsesPerFlushWait.
 	var extraMemory int64
-	x.flushResponse = x.in.Conn.Multiplexed && rand.IntN(flushSampleRate) == 0
-	if x.flushResponse {
-		extraMemory += flushSampleRate * responseTailMemory
+	x.waitForFlush = x.in.Conn.Multiplexed && rand.IntN(responsesPerFlushWait) == 0
+	if x.waitForFlush {
+		extraMemory += responsesPerFlushWait * unsentResponseMemory
 	}
 	if x.in.Conn.Multiplexed {
 		extraMemory += extraHeaderMemory(x.in)
@@ -51,7 +51,7 @@ func acquireBudget(x *exchange) bool {
 	var ok bool
 	x.budgetClaim, ok = x.chain.Budget.Acquire(x.budgetHolder(), extraMemory)
 	if ok && x.needsUploadWindow() {
-		ok = x.chain.uploadWindows.adjustUploads(x, 1)
+		ok = x.chain.uploadWindows.adjustReservation(x, 1)
 		x.holdsUploadWindow = ok
 	}
 	x.overBudget = !ok
@@ -106,7 +106,7 @@ func (x *exchange) budgetHolder() connlimit.Holder {
 		// Use the socket address, so that the owner of a Gateway cannot spend another client's share.
 		holder.Client = x.in.Conn.SocketAddr
 	}
-	if slices.Contains(x.chain.Resolver.ProxyAddrs, holder.Client) && x.in.Header.Get(passesHeader) != "" {
+	if slices.Contains(x.chain.Resolver.ProxyAddrs, holder.Client) && x.in.Header.Get(loopTokenHeader) != "" {
 		// The proxy sent this request to one of its own hosts, which it does on behalf of all clients.
 		holder.Client = netip.Addr{}
 	}
@@ -122,10 +122,10 @@ func (x *exchange) budgetHolder() connlimit.Holder {
 // further resources.
 func (x *exchange) rejectOverloaded() bool {
 	x.respondWith(http.StatusServiceUnavailable)
-	x.source = fromProxyError
+	x.responseSource = fromProxyError
 	x.policy = emptyPolicy
 	x.backendPolicy = nil
-	x.authHeader = nil
+	x.authResponseHeader = nil
 	x.response.CloseConn = true
 	x.response.Header.Add("Retry-After", "1")
 	return true
@@ -135,17 +135,17 @@ func (x *exchange) rejectOverloaded() bool {
 // send before the proxy reads them.
 type uploadWindows struct {
 	mu     sync.Mutex
-	byConn map[*message.Conn]connWindow
+	byConn map[*message.Conn]connUploadWindow
 }
 
-type connWindow struct {
-	claims       []connlimit.Claim // each one covers the window of one stream
-	pendingBytes int64             // how much all uploads together may send ahead
+type connUploadWindow struct {
+	claims         []connlimit.Claim // each one covers the window of one stream
+	maxUnreadBytes int64             // how much all uploads together may send ahead
 }
 
-// adjustUploads adds the request's upload to its connection (delta 1) or removes it (delta -1), and acquires or
+// adjustReservation adds the request's upload to its connection (delta 1) or removes it (delta -1), and acquires or
 // releases memory to match. It returns false if the budget has no room for the upload.
-func (w *uploadWindows) adjustUploads(x *exchange, delta int64) bool {
+func (w *uploadWindows) adjustReservation(x *exchange, delta int64) bool {
 	limit := x.chain.Budget.HTTP2Window()
 	if x.isHTTP3() {
 		limit = x.chain.Budget.HTTP3Window()
@@ -159,10 +159,10 @@ func (w *uploadWindows) adjustUploads(x *exchange, delta int64) bool {
 	defer w.mu.Unlock()
 
 	window := w.byConn[x.in.Conn]
-	window.pendingBytes += delta * uploadBytes
+	window.maxUnreadBytes += delta * uploadBytes
 
 	// Round up to whole stream windows. The first maxSmallBodySize bytes need no claim.
-	streams := (window.pendingBytes - maxSmallBodySize + limit.StreamBytes - 1) / limit.StreamBytes
+	streams := (window.maxUnreadBytes - maxSmallBodySize + limit.StreamBytes - 1) / limit.StreamBytes
 	needed := int(min(streams, limit.MaxStreams))
 	// One upload changes the need by at most one window, so at most one claim is acquired or released.
 	switch {
@@ -178,7 +178,7 @@ func (w *uploadWindows) adjustUploads(x *exchange, delta int64) bool {
 	}
 
 	w.byConn[x.in.Conn] = window
-	if window.pendingBytes == 0 {
+	if window.maxUnreadBytes == 0 {
 		delete(w.byConn, x.in.Conn)
 	}
 	return true

@@ -19,7 +19,7 @@ func (x *exchange) shouldBufferBody() bool {
 	if x.pool.Upstream.Protocol.UsesHTTP2() || isGRPC(x.in.Header) {
 		return false
 	}
-	if x.requestedUpgrade() != "" && !isHTTPTunnel(x.in.Upgrade) {
+	if x.requestedUpgrade() != "" && !isUpgradeToHTTPOrTLS(x.in.Upgrade) {
 		return false
 	}
 	return x.chain.Spool.CanEverFit(x.in.Body.Length)
@@ -44,7 +44,7 @@ func (x *exchange) bufferBody(readTimeout time.Duration) (answered bool) {
 	case err == nil:
 		x.out.Body = x.spooledBody.Content()
 	case errors.Is(err, spool.ErrFull):
-		resumed := &resumedBody{Stream: stream, prefix: x.spooledBody.Content().Stream, spooled: x.spooledBody}
+		resumed := &partlyBufferedBody{Stream: stream, prefix: x.spooledBody.Content().Stream, spooled: x.spooledBody}
 		x.streamBody(resumed, readTimeout)
 	default:
 		return x.rejectBody(err)
@@ -52,17 +52,17 @@ func (x *exchange) bufferBody(readTimeout time.Duration) (answered bool) {
 	return false
 }
 
-// resumedBody is a partly buffered request body. It reads the buffered prefix, and then continues with the client's
+// partlyBufferedBody is a partly buffered request body. It reads the buffered prefix, and then continues with the client's
 // stream.
-type resumedBody struct {
+type partlyBufferedBody struct {
 	message.Stream
 	prefix  io.Reader // nil once it has been read completely
 	spooled *spool.Body
 }
 
-func (r *resumedBody) Ready() bool { return r.prefix != nil || r.Stream.Ready() }
+func (r *partlyBufferedBody) Ready() bool { return r.prefix != nil || r.Stream.Ready() }
 
-func (r *resumedBody) Read(p []byte) (int, error) {
+func (r *partlyBufferedBody) Read(p []byte) (int, error) {
 	if r.prefix == nil {
 		return r.Stream.Read(p)
 	}

@@ -28,27 +28,27 @@ import (
 // requestFilters run in this order until one of them produces a response and returns true. As in nginx, responses that
 // need no backend come before access control.
 var requestFilters = [...]func(*exchange) (answered bool){
-	identifyClient,      // clientip.go
-	checkSyntax,         // syntax.go
-	detectLoop,          // loop.go
-	findRule,            // rule.go
-	acquireBudget,       // budget.go
-	redirectToAppRoot,   // directresponse.go
-	handlePreflight,     // cors.go
-	serveDirectResponse, // directresponse.go
-	redirectToHTTPS,     // directresponse.go
-	applyInputHeaders,   // snippet.go
-	enforceRateLimits,   // ratelimit.go
-	checkAccess,         // access.go
-	checkBodySize,       // body.go
-	rewriteTarget,       // rewrite.go
-	choosePool,          // pool.go
-	prepareBody,         // body.go
-	buildBackendHeader,  // forward.go
-	mirrorToServers,     // mirror.go
-	applyBackendPolicy,  // modify.go
-	startTrace,          // accesslog.go
-	forwardToBackend,    // forward.go
+	identifyClient,             // clientip.go
+	checkSyntax,                // syntax.go
+	detectLoop,                 // loop.go
+	findRule,                   // rule.go
+	acquireBudget,              // budget.go
+	redirectToAppRoot,          // directresponse.go
+	handlePreflight,            // cors.go
+	serveDirectResponse,        // directresponse.go
+	redirectToHTTPS,            // directresponse.go
+	applySnippetRequestHeaders, // snippet.go
+	enforceRateLimits,          // ratelimit.go
+	checkAccess,                // access.go
+	checkBodySize,              // body.go
+	rewriteTarget,              // rewrite.go
+	choosePool,                 // pool.go
+	prepareBody,                // body.go
+	buildBackendHeader,         // forward.go
+	mirrorToServers,            // mirror.go
+	applyBackendPolicy,         // modify.go
+	startTrace,                 // accesslog.go
+	forwardToBackend,           // forward.go
 }
 
 // responseFilters run in this order on every response, whether it comes from a backend or from the proxy itself.
@@ -93,7 +93,7 @@ type Chain struct {
 	Config
 	httpPort, httpsPort string
 
-	limiters        limiterSet
+	limiters        rateLimiterTable
 	authCache       upstream.FetchCache
 	mirrors         mirrorTracker
 	uploadWindows   uploadWindows
@@ -113,7 +113,7 @@ func New(cfg Config) *Chain {
 			log:            cfg.Log,
 			inFlightByPool: map[*upstream.Pool]int{},
 		},
-		uploadWindows:   uploadWindows{byConn: map[*message.Conn]connWindow{}},
+		uploadWindows:   uploadWindows{byConn: map[*message.Conn]connUploadWindow{}},
 		failureThrottle: newFailureThrottle(),
 	}
 	c.exchangePool.New = func() any { return newExchange(c) }
@@ -140,7 +140,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	for _, filter := range &responseFilters {
 		filter(x)
 	}
-	if x.dropped {
+	if x.closeWithoutResponse {
 		return
 	}
 	// Replace the response with a 500 if its templates were too long. Skip that if the request is over budget, because the
@@ -150,7 +150,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	}
 
 	var err error
-	x.response.Flush = x.flushResponse
+	x.response.Flush = x.waitForFlush
 	x.bytesSent, err = client.Respond(&x.response)
 	if err != nil {
 		x.logDebug("ingress: response cut off", err)
@@ -166,4 +166,4 @@ func (c *Chain) Forget(source model.ObjectRef) {
 }
 
 // Close waits for all mirrored requests to finish.
-func (c *Chain) Close() { c.mirrors.senders.Wait() }
+func (c *Chain) Close() { c.mirrors.sendWG.Wait() }

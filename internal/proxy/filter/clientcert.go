@@ -50,7 +50,7 @@ func (x *exchange) isMisdirected(req table.Request, session *message.TLSSession,
 	// knownSNI means that the server name from the handshake is a host with rules on this port.
 	knownSNI := x.routes.Plan.Port(req.Port).ServesHost(req.SNI)
 	sameHost := knownSNI && req.SNI == req.Host
-	if !sameHost && !canShareSession(session, knownSNI, host) {
+	if !sameHost && !canReuseTLSSession(session, knownSNI, host) {
 		return true
 	}
 
@@ -60,9 +60,9 @@ func (x *exchange) isMisdirected(req table.Request, session *message.TLSSession,
 	return x.clientAuth.RequestsCertificate() && knownSNI && !certRequestedForHost
 }
 
-// canShareSession reports whether host accepts a TLS session that was negotiated for a different server name. As in
+// canReuseTLSSession reports whether host accepts a TLS session that was negotiated for a different server name. As in
 // ingress-nginx, the session only has to meet the TLS options of the class. knownSNI is true if that name has rules.
-func canShareSession(session *message.TLSSession, knownSNI bool, host *model.HostTLS) bool {
+func canReuseTLSSession(session *message.TLSSession, knownSNI bool, host *model.HostTLS) bool {
 	if host.ProxyConfig == nil {
 		return true
 	}

@@ -45,17 +45,17 @@ func identifyClient(x *exchange) bool {
 	}
 
 	if model.PrefixesContain(chain.TrustedProxies, x.clientAddr) {
-		x.trustForwarded("X-Forwarded-For", chain.TrustedProxies)
+		x.applyForwardedHeaders("X-Forwarded-For", chain.TrustedProxies)
 	}
 
 	x.allowHSTS = x.scheme == "https"
 	return false
 }
 
-// trustForwarded updates the origin from the given client address header and from X-Forwarded-Proto, -Host and -Port.
+// applyForwardedHeaders updates the origin from the given client address header and from X-Forwarded-Proto, -Host and -Port.
 // Call it only if the peer is a trusted proxy, because any other peer can forge these headers.
-func (x *exchange) trustForwarded(header string, trusted []netip.Prefix) {
-	x.trustForwardedFor(header, trusted)
+func (x *exchange) applyForwardedHeaders(header string, trusted []netip.Prefix) {
+	x.applyForwardedFor(header, trusted)
 
 	switch strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")) {
 	case "http":
@@ -66,13 +66,13 @@ func (x *exchange) trustForwarded(header string, trusted []netip.Prefix) {
 		x.port = "443"
 	}
 
-	x.trustForwardedHostAndPort()
+	x.applyForwardedHostAndPort()
 }
 
-// trustForwardedFor takes the client address from a header such as X-Forwarded-For. Each proxy appends the address of
+// applyForwardedFor takes the client address from a header such as X-Forwarded-For. Each proxy appends the address of
 // its peer, so the list is read from the right. It stops at the first untrusted address, because the entries before
 // that one may be forged.
-func (x *exchange) trustForwardedFor(header string, trusted []netip.Prefix) {
+func (x *exchange) applyForwardedFor(header string, trusted []netip.Prefix) {
 	hops := x.in.Header.Join(header)
 	for model.PrefixesContain(trusted, x.clientAddr) {
 		// Take the last entry off the list. separator is -1 if only one entry is left.
@@ -98,8 +98,8 @@ func parseForwardedAddr(hop string) (netip.Addr, bool) {
 	return addrPort.Addr(), err == nil
 }
 
-// trustForwardedHostAndPort updates the origin from X-Forwarded-Host and X-Forwarded-Port, if they are present.
-func (x *exchange) trustForwardedHostAndPort() {
+// applyForwardedHostAndPort updates the origin from X-Forwarded-Host and X-Forwarded-Port, if they are present.
+func (x *exchange) applyForwardedHostAndPort() {
 	port, err := strconv.ParseUint(x.in.Header.Get("X-Forwarded-Port"), 10, 16)
 	if err == nil {
 		x.port = strconv.Itoa(int(port))

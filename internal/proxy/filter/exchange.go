@@ -49,11 +49,11 @@ type exchange struct {
 	budgetClaim       connlimit.Claim
 	budgetChecked     bool // acquireBudget has run
 	overBudget        bool // acquireBudget has rejected the request
-	flushResponse     bool // see flushSampleRate
+	waitForFlush      bool // see responsesPerFlushWait
 	holdsUploadWindow bool // the request is counted in Chain.uploadWindows
 
-	releaseLimiter func()         // frees the request's slot in the rate limiter; may be nil
-	authHeader     message.Header // the header of the auth server's response
+	releaseRateLimit   func()         // frees the request's slot in the rate limiter; may be nil
+	authResponseHeader message.Header // the header of the auth server's response
 
 	out             message.Request // the request to the backend
 	pool            *upstream.Pool
@@ -65,12 +65,12 @@ type exchange struct {
 	cachedRequestID string                      // see requestID
 	requestIDBuf    [32]byte
 
-	response        message.Response
-	source          responseSource
-	errorPageStatus int  // the error that the default backend was asked to render; 0 if none
-	loggedStatus    int  // overrides response.Status in metrics and logs, as for gRPC errors
-	dropped         bool // close the connection without sending a response
-	bytesSent       int64
+	response             message.Response
+	responseSource       responseSource
+	errorPageStatus      int  // the error that the default backend was asked to render; 0 if none
+	loggedStatus         int  // overrides response.Status in metrics and logs, as for gRPC errors
+	closeWithoutResponse bool // close the connection without sending a response
+	bytesSent            int64
 }
 
 // responseSource identifies where a response came from.
@@ -124,8 +124,8 @@ func (x *exchange) finish() {
 
 	headSize := x.closeResponse()
 	outcome.BytesReceived = x.releaseBody()
-	if x.releaseLimiter != nil {
-		x.releaseLimiter()
+	if x.releaseRateLimit != nil {
+		x.releaseRateLimit()
 	}
 	if x.call.Endpoint != nil {
 		outcome.Backend = x.call.Endpoint.Addr
@@ -133,7 +133,7 @@ func (x *exchange) finish() {
 	}
 	x.budgetClaim.Release()
 	if x.holdsUploadWindow {
-		c.uploadWindows.adjustUploads(x, -1)
+		c.uploadWindows.adjustReservation(x, -1)
 	}
 
 	outcome.Duration = time.Since(x.startTime)
@@ -142,7 +142,7 @@ func (x *exchange) finish() {
 		c.AccessLogger.Write(x.in, x.clientIP, x.requestID(), &outcome)
 	}
 	if x.nginxClass != nil {
-		x.reportToClass(outcome, headSize)
+		x.reportToNginxClass(outcome, headSize)
 	}
 	c.Metrics.EndRequest(&outcome)
 
@@ -161,7 +161,7 @@ func (x *exchange) finish() {
 func (x *exchange) respondWith(status int) bool {
 	x.response.Body.Close()
 	x.response = message.Response{Status: status, Header: x.response.Header.Reset(), CloseConn: x.response.CloseConn}
-	x.source = fromPolicy
+	x.responseSource = fromPolicy
 	return true
 }
 
@@ -175,7 +175,7 @@ func (x *exchange) redirect(status int, location string) bool {
 // reject responds with an error status and a plain-text body that gives the reason.
 func (x *exchange) reject(status int, reason string) bool {
 	x.respondWith(status)
-	x.source = fromProxyError
+	x.responseSource = fromProxyError
 	x.response.Header.Add("Content-Type", "text/plain; charset=utf-8")
 	x.response.Header.Add("X-Content-Type-Options", "nosniff")
 	x.response.Body = message.BytesBody(fmt.Appendf(nil, "%d %s\n%s\n", status, http.StatusText(status), reason))
@@ -184,7 +184,7 @@ func (x *exchange) reject(status int, reason string) bool {
 
 // dropConnection marks the connection to be closed without a response. The status appears only in logs and metrics.
 func (x *exchange) dropConnection(status int) bool {
-	x.dropped = true
+	x.closeWithoutResponse = true
 	return x.respondWith(status)
 }
 

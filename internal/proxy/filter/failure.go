@@ -55,10 +55,10 @@ func (x *exchange) usesClassDefaultBackend() bool {
 // serveErrorPage replaces a response whose status is in custom-http-errors with a page from the rule's default backend.
 // That backend is called at most once per request.
 func serveErrorPage(x *exchange) {
-	if x.source == fromPolicy || x.errorPageStatus != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) {
+	if x.responseSource == fromPolicy || x.errorPageStatus != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) {
 		return
 	}
-	if x.source == fromBackend && x.policy.PassBackendErrors {
+	if x.responseSource == fromBackend && x.policy.PassBackendErrors {
 		return
 	}
 
@@ -122,13 +122,13 @@ func redirectOnError(x *exchange) {
 
 	// Besides the proxy's own errors, this applies to a static response without a body, such as a snippet's "return 403".
 	static := x.policy.StaticResponse
-	isEmptyStaticResponse := x.source == fromPolicy && static != nil && static.Body.String() == ""
-	if x.source != fromProxyError && !isEmptyStaticResponse {
+	isEmptyStaticResponse := x.responseSource == fromPolicy && static != nil && static.Body.String() == ""
+	if x.responseSource != fromProxyError && !isEmptyStaticResponse {
 		return
 	}
 
 	target := x.policy.ErrorRedirects[x.response.Status]
-	if target == nil || x.dropped || slices.Contains(x.policy.CustomErrors, x.response.Status) {
+	if target == nil || x.closeWithoutResponse || slices.Contains(x.policy.CustomErrors, x.response.Status) {
 		return
 	}
 	x.redirect(target.Status, x.expandRedirectURL(target.Location))

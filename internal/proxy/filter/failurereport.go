@@ -54,14 +54,14 @@ func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend
 	c.OnBackendFailure(failure)
 }
 
-// failureKey identifies a kind of failure. Each kind is reported at most once per reportInterval.
+// failureKey identifies a kind of failure. Each kind is reported at most once per failureReportInterval.
 type failureKey struct {
 	source        model.ObjectRef
 	pool          *upstream.Pool // a new pool has new settings, which may fail differently
 	server, cause string
 }
 
-const reportInterval = time.Minute
+const failureReportInterval = time.Minute
 
 // failureThrottle rate-limits failure reports, because any client can trigger them.
 type failureThrottle struct {
@@ -79,7 +79,7 @@ func (t *failureThrottle) shouldReport(key failureKey, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	isExpired := func(_ failureKey, reportedAt time.Time) bool { return now.Sub(reportedAt) >= reportInterval }
+	isExpired := func(_ failureKey, reportedAt time.Time) bool { return now.Sub(reportedAt) >= failureReportInterval }
 	if !isExpired(key, t.reportedAt[key]) || !t.limiter.AllowN(now, 1) {
 		return false
 	}

@@ -10,9 +10,9 @@ import (
 	"minato/internal/proxy/upstream"
 )
 
-// appendForwardedHeader appends to h the request headers that upstream servers receive, matching the defaults of
+// appendUpstreamHeaders appends to h the request headers that upstream servers receive, matching the defaults of
 // ingress-nginx. It replaces the client's own forwarding headers, because a client can forge them.
-func (x *exchange) appendForwardedHeader(h message.Header) message.Header {
+func (x *exchange) appendUpstreamHeaders(h message.Header) message.Header {
 	in := x.in
 	h = append(h, in.Header...)
 	h.DelHopByHop()
@@ -48,11 +48,11 @@ func (x *exchange) appendForwardedHeader(h message.Header) message.Header {
 // the class, the rule's policy and the auth server's response.
 func buildBackendHeader(x *exchange) bool {
 	out := &x.out
-	out.Header = x.appendForwardedHeader(out.Header.Reset())
+	out.Header = x.appendUpstreamHeaders(out.Header.Reset())
 	out.Host = cmp.Or(x.in.Host, "backend")
 	out.InterimWriter = x.responder
 	out.Upgrade = x.requestedUpgrade()
-	if isHTTPTunnel(out.Upgrade) {
+	if isUpgradeToHTTPOrTLS(out.Upgrade) {
 		out.Upgrade = ""
 	}
 
@@ -74,13 +74,13 @@ func buildBackendHeader(x *exchange) bool {
 	switch {
 	case x.gateway == nil:
 		x.applyIngressPolicy()
-		x.passAuthHeaders(auth)
+		x.copyAuthHeadersToBackend(auth)
 	case auth != nil && !auth.Filter.AfterHeaderFilter: // a route's filters apply in the order they are listed
-		x.passAuthHeaders(auth)
+		x.copyAuthHeadersToBackend(auth)
 		x.modifyRequest(x.policy)
 	default:
 		x.modifyRequest(x.policy)
-		x.passAuthHeaders(auth)
+		x.copyAuthHeadersToBackend(auth)
 	}
 
 	if x.errorPageStatus != 0 {
@@ -94,7 +94,7 @@ func buildBackendHeader(x *exchange) bool {
 var proxyManagedHeaders = message.NewNameSet(
 	"Forwarded", "X-Request-ID", "X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port",
 	"X-Forwarded-Proto", "X-Forwarded-Scheme", "X-Scheme", "X-Original-Forwarded-For", "X-Original-Forwarded-Host",
-	passesHeader,
+	loopTokenHeader,
 )
 
 // neverForwardedHeaders are the request headers that the proxy drops. For Proxy, see CVE-2016-5385 (httpoxy).
@@ -117,9 +117,9 @@ func (x *exchange) requestedUpgrade() string {
 	return x.in.Upgrade
 }
 
-// isHTTPTunnel reports whether an upgrade would let the client send further requests to the backend that bypass all
+// isUpgradeToHTTPOrTLS reports whether an upgrade would let the client send further requests to the backend that bypass all
 // rules (h2c smuggling). Such a request is forwarded without the upgrade.
-func isHTTPTunnel(protocols string) bool {
+func isUpgradeToHTTPOrTLS(protocols string) bool {
 	for protocol := range strings.SplitSeq(protocols, ",") {
 		protocol = strings.ToLower(strings.TrimSpace(protocol))
 		name, _, _ := strings.Cut(protocol, "/")
@@ -153,7 +153,7 @@ func forwardToBackend(x *exchange) bool {
 	}
 
 	x.respondWith(0) // clear the response, which RoundTrip fills in
-	x.source = fromBackend
+	x.responseSource = fromBackend
 	x.call.Downstream = upstream.Downstream{Request: x.in, Addr: x.clientAddr}
 	x.call.Route = &x.rule.Source
 	if err := x.call.RoundTrip(x.ctx, x.pool, &x.out, &x.response); err != nil {

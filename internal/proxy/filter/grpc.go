@@ -8,7 +8,7 @@ import (
 // convertErrorToGRPC turns an error that the proxy generated into a gRPC status, if the request came from a gRPC client
 // of a Gateway.
 func convertErrorToGRPC(x *exchange) {
-	if x.source != fromProxyError || x.gateway == nil {
+	if x.responseSource != fromProxyError || x.gateway == nil {
 		return
 	}
 	contentType := x.in.Header.Get("Content-Type")

@@ -40,8 +40,8 @@ func setResponseHeaders(x *exchange) {
 	}
 
 	// Pass on the auth server's cookies. By default, error responses do not get them.
-	if x.authHeader != nil && (isSuccessOrRedirect(x.response.Status) || policy.Access.External.AlwaysSetCookie) {
-		for cookie := range x.authHeader.Values("Set-Cookie") {
+	if x.authResponseHeader != nil && (isSuccessOrRedirect(x.response.Status) || policy.Access.External.AlwaysSetCookie) {
+		for cookie := range x.authResponseHeader.Values("Set-Cookie") {
 			h.Add("Set-Cookie", cookie)
 		}
 	}

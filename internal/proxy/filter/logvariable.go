@@ -47,12 +47,12 @@ func (r *requestReport) lookupLogVariable(name string) (value string, set bool) 
 		return r.upstreamVariable(suffix)
 	}
 
-	value = r.generalVariable(name)
+	value = r.plainLogVariable(name)
 	return value, value != ""
 }
 
-// generalVariable returns the value of a log variable that counts as unset when it is empty.
-func (r *requestReport) generalVariable(name string) string {
+// plainLogVariable returns the value of a log variable that counts as unset when it is empty.
+func (r *requestReport) plainLogVariable(name string) string {
 	in := r.in
 	end := r.startTime.Add(r.outcome.Duration)
 	switch name {
@@ -107,7 +107,7 @@ func (r *requestReport) generalVariable(name string) string {
 
 // sentHeaderVariable returns $sent_http_NAME, a header of the response that was sent to the client.
 func (r *requestReport) sentHeaderVariable(name string) (value string, set bool) {
-	if r.dropped {
+	if r.closeWithoutResponse {
 		return "", false
 	}
 

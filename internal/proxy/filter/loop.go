@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// passesHeader carries one loop token for each time that a request has passed through a minato instance. The standard
+	// loopTokenHeader carries one loop token for each time that a request has passed through a minato instance. The standard
 	// Via header is not used, because nginx does not compress responses to requests that have it.
-	passesHeader = "X-Minato-Passes"
+	loopTokenHeader = "X-Minato-Passes"
 
-	// maxPasses is how often a request may pass through the same instance. A few passes are legitimate, because a pod may
+	// maxProxyPasses is how often a request may pass through the same instance. A few passes are legitimate, because a pod may
 	// call another host of the same Ingress.
-	maxPasses = 10
+	maxProxyPasses = 10
 )
 
 // LoopToken returns the token that identifies this instance for loop detection. It is derived from the private key of
@@ -33,13 +33,13 @@ func LoopToken(c *tls.Certificate) (string, error) {
 	return hex.EncodeToString(sum[:8]), nil
 }
 
-// detectLoop rejects a request that has already passed through this instance maxPasses times.
+// detectLoop rejects a request that has already passed through this instance maxProxyPasses times.
 func detectLoop(x *exchange) bool {
 	var passes int
-	for tokens := range x.in.Header.Values(passesHeader) {
+	for tokens := range x.in.Header.Values(loopTokenHeader) {
 		passes += strings.Count(tokens, x.chain.LoopToken)
 	}
-	if passes >= maxPasses {
+	if passes >= maxProxyPasses {
 		return x.reject(http.StatusLoopDetected, "The request came back to this proxy too often.")
 	}
 	return false
@@ -48,8 +48,8 @@ func detectLoop(x *exchange) bool {
 // addLoopToken adds this instance's loop token to an outgoing header. It keeps the tokens of the incoming request even
 // if its Connection header lists them as hop-by-hop, because a loop may span several instances.
 func (x *exchange) addLoopToken(h *message.Header) {
-	for tokens := range x.in.Header.Values(passesHeader) {
-		h.Add(passesHeader, tokens)
+	for tokens := range x.in.Header.Values(loopTokenHeader) {
+		h.Add(loopTokenHeader, tokens)
 	}
-	h.Add(passesHeader, x.chain.LoopToken)
+	h.Add(loopTokenHeader, x.chain.LoopToken)
 }

@@ -31,7 +31,7 @@ var errMirrorSkipped = errors.New("the mirror is too slow, or the body is too la
 type mirrorTracker struct {
 	baseCtx context.Context
 	log     *slog.Logger
-	senders sync.WaitGroup
+	sendWG  sync.WaitGroup
 
 	mu             sync.Mutex
 	inFlightByPool map[*upstream.Pool]int
@@ -51,7 +51,7 @@ func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, maxInFlight int
 	}
 
 	var ok bool
-	req.claim, ok = budget.Acquire(connlimit.Holder{Namespace: namespace}, 2*req.maxBodySize)
+	req.budgetClaim, ok = budget.Acquire(connlimit.Holder{Namespace: namespace}, 2*req.maxBodySize)
 	if !ok {
 		return connlimit.ErrBudgetExhausted
 	}
@@ -60,7 +60,7 @@ func (m *mirrorTracker) acquire(x *exchange, req *mirrorRequest, maxInFlight int
 }
 
 func (m *mirrorTracker) release(req *mirrorRequest) {
-	req.claim.Release()
+	req.budgetClaim.Release()
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -91,7 +91,7 @@ func mirrorToServers(x *exchange) bool {
 	}
 
 	copyToken := x.chain.LoopToken + "-copy"
-	tokens := slices.Collect(x.out.Header.Values(passesHeader))
+	tokens := slices.Collect(x.out.Header.Values(loopTokenHeader))
 	if slices.Contains(tokens, copyToken) {
 		return false
 	}
@@ -129,7 +129,7 @@ func isSampled(weight, total int) bool { return total == 0 || rand.IntN(total) <
 // it. If the body is being streamed, the copy is sent once the upload is complete.
 func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool, maxInFlight int, copyToken string) {
 	out := &x.out
-	req := &mirrorRequest{tracker: &x.chain.mirrors, server: mirror.Server, pool: pool}
+	req := &mirrorRequest{tracker: &x.chain.mirrors, serverName: mirror.Server, pool: pool}
 	if !mirror.WithoutBody {
 		req.maxBodySize = out.Body.Length
 		if req.maxBodySize == message.UnknownLength {
@@ -137,7 +137,7 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 		}
 	}
 	if err := req.tracker.acquire(x, req, maxInFlight); err != nil {
-		req.tracker.log.Debug("ingress: request not copied", "mirror", req.server, "error", err)
+		req.tracker.log.Debug("ingress: request not copied", "mirror", req.serverName, "error", err)
 		return
 	}
 
@@ -157,7 +157,7 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 	if !pool.Upstream.Protocol.UsesHTTP2() {
 		req.request.Header.Del("TE")
 	}
-	req.request.Header.Add(passesHeader, copyToken)
+	req.request.Header.Add(loopTokenHeader, copyToken)
 
 	// Send the copy now if its body is complete. appendBody sends it when it is given io.EOF.
 	switch {
@@ -177,20 +177,20 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 
 // mirrorRequest is a copy of a request for a mirror. It is sent as soon as the whole request body has been read.
 type mirrorRequest struct {
-	tracker     *mirrorTracker
-	server      string
-	pool        *upstream.Pool
-	maxBodySize int64 // the body size that memory was reserved for
-	claim       connlimit.Claim
-	request     message.Request
-	body        []byte
-	done        bool // the request was sent or discarded
+	tracker         *mirrorTracker
+	serverName      string
+	pool            *upstream.Pool
+	maxBodySize     int64 // the body size that memory was reserved for
+	budgetClaim     connlimit.Claim
+	request         message.Request
+	body            []byte
+	sentOrDiscarded bool // the request was sent or discarded
 }
 
 // appendBody takes the result of one read from the client's body. It sends the request on io.EOF, and discards it on
 // any other error or if the body grows too large.
 func (r *mirrorRequest) appendBody(p []byte, err error) {
-	if r.done {
+	if r.sentOrDiscarded {
 		return
 	}
 
@@ -208,24 +208,24 @@ func (r *mirrorRequest) appendBody(p []byte, err error) {
 
 // discard releases the request, unless it was already sent or discarded.
 func (r *mirrorRequest) discard() {
-	if r.done {
+	if r.sentOrDiscarded {
 		return
 	}
-	r.done = true
+	r.sentOrDiscarded = true
 	r.body = nil
 	r.tracker.release(r)
 }
 
 // send sends the request in the background, and ignores the response.
 func (r *mirrorRequest) send() {
-	r.done = true
+	r.sentOrDiscarded = true
 	r.request.Body = message.BytesBody(r.body)
 
 	tracker := r.tracker
-	tracker.senders.Go(func() {
+	tracker.sendWG.Go(func() {
 		defer tracker.release(r)
 		if _, err := r.pool.Fetch(tracker.baseCtx, &r.request, 0); err != nil {
-			tracker.log.Debug("ingress: request not copied", "mirror", r.server, "error", err)
+			tracker.log.Debug("ingress: request not copied", "mirror", r.serverName, "error", err)
 		}
 	})
 }

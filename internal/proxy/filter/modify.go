@@ -78,9 +78,9 @@ func isHeaderAlias(a, b string) bool {
 	return len(a) == len(b) && strings.EqualFold(dashReplacer.Replace(a), dashReplacer.Replace(b))
 }
 
-// aliasesManagedHeader reports whether a backend could mistake a client's header for one that the proxy or the route
+// couldSpoofManagedHeader reports whether a backend could mistake a client's header for one that the proxy or the route
 // sets or removes. See isUnsafeHeaderName.
-func (x *exchange) aliasesManagedHeader(name string) bool {
+func (x *exchange) couldSpoofManagedHeader(name string) bool {
 	alias := dashReplacer.Replace(name)
 	if neverForwardedHeaders.Has(alias) || proxyManagedHeaders.Has(alias) || message.IsFramingHeader(alias) {
 		return true

@@ -28,7 +28,7 @@ func adaptResponseAsNginx(x *exchange) {
 
 	h := &x.response.Header
 	switch {
-	case x.source == fromBackend:
+	case x.responseSource == fromBackend:
 		hidden := accelHeaders
 		if x.nginxClass != nil {
 			hidden = nginxHiddenHeaders

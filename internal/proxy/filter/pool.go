@@ -17,7 +17,7 @@ func choosePool(x *exchange) bool {
 
 	x.configureCall()
 
-	backend := x.sessionBackend()
+	backend := x.backendForAffinityCookie()
 	if backend == nil {
 		backend = x.rule.ChooseBackend(rand.Int())
 	}
@@ -93,9 +93,9 @@ func (x *exchange) handleEmptyPool() (answered bool) {
 	return x.handleBackendError(upstream.ErrNoBackend)
 }
 
-// sessionBackend returns the backend that contains the endpoint from the client's affinity cookie, or nil if there is
+// backendForAffinityCookie returns the backend that contains the endpoint from the client's affinity cookie, or nil if there is
 // none. Session affinity takes precedence over weights.
-func (x *exchange) sessionBackend() *table.Backend {
+func (x *exchange) backendForAffinityCookie() *table.Backend {
 	if x.call.EndpointID == "" {
 		return nil
 	}

@@ -27,18 +27,18 @@ func (x *exchange) applyProxyConfig(cfg *model.ProxyConfig) {
 	proxies := &cfg.TrustedProxies
 	switch {
 	case x.nginxClass != nil:
-		x.trustForwardedAsNginx(cfg)
+		x.applyForwardedAsNginx(cfg)
 	case proxies.TrustForwarded && model.PrefixesContain(proxies.Ranges, x.clientAddr):
-		x.trustForwarded(proxies.ForwardedForHeader, proxies.Ranges)
+		x.applyForwardedHeaders(proxies.ForwardedForHeader, proxies.Ranges)
 		x.allowHSTS = x.scheme == "https"
 	case proxies.UseRealIP:
-		x.trustForwardedFor(proxies.ForwardedForHeader, proxies.Ranges)
+		x.applyForwardedFor(proxies.ForwardedForHeader, proxies.Ranges)
 	}
 }
 
-// trustForwardedAsNginx updates the request's origin from the forwarding headers, as ingress-nginx does. In particular,
+// applyForwardedAsNginx updates the request's origin from the forwarding headers, as ingress-nginx does. In particular,
 // it accepts the scheme, host and port from any peer, not only from trusted ones.
-func (x *exchange) trustForwardedAsNginx(cfg *model.ProxyConfig) {
+func (x *exchange) applyForwardedAsNginx(cfg *model.ProxyConfig) {
 	proxies := &cfg.TrustedProxies
 	conn := x.in.Conn
 	// With a trusted PROXY protocol header, LocalPort is the port on which the load balancer was reached.
@@ -49,7 +49,7 @@ func (x *exchange) trustForwardedAsNginx(cfg *model.ProxyConfig) {
 	}
 
 	if proxies.UseRealIP {
-		x.trustForwardedFor(proxies.ForwardedForHeader, proxies.Ranges)
+		x.applyForwardedFor(proxies.ForwardedForHeader, proxies.Ranges)
 	}
 
 	if proxies.TrustForwarded {
@@ -59,7 +59,7 @@ func (x *exchange) trustForwardedAsNginx(cfg *model.ProxyConfig) {
 		if scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
 			x.scheme = scheme
 		}
-		x.trustForwardedHostAndPort()
+		x.applyForwardedHostAndPort()
 	}
 }
 
@@ -79,10 +79,10 @@ func (x *exchange) shouldStripHeader(name string) bool {
 	if !isUnsafeHeaderName(name) {
 		return false
 	}
-	if !x.allowsHeaderSpelling(name) || x.aliasesManagedHeader(name) {
+	if !x.allowsHeaderSpelling(name) || x.couldSpoofManagedHeader(name) {
 		return true
 	}
-	return x.nginxClass != nil && x.aliasesTrustedHeader(name)
+	return x.nginxClass != nil && x.couldSpoofTrustedHeader(name)
 }
 
 // allowsHeaderSpelling reports whether the Gateway or class permits the underscores or dots in a header name.
@@ -97,9 +97,9 @@ func (x *exchange) allowsHeaderSpelling(name string) bool {
 	return proxies.AllowDots || (proxies.AllowUnderscores && !strings.Contains(name, "."))
 }
 
-// aliasesTrustedHeader reports whether a backend could mistake name for a header that it trusts: one that the class
+// couldSpoofTrustedHeader reports whether a backend could mistake name for a header that it trusts: one that the class
 // sets, that comes from the auth server, or that describes the client certificate or the original request.
-func (x *exchange) aliasesTrustedHeader(name string) bool {
+func (x *exchange) couldSpoofTrustedHeader(name string) bool {
 	isAlias := func(other string) bool { return isHeaderAlias(other, name) }
 
 	access := x.policy.Access
@@ -174,7 +174,7 @@ func setClassResponseHeaders(x *exchange) {
 
 	headers := &x.proxyConfig.Headers
 	h := &x.response.Header
-	if x.source == fromBackend {
+	if x.responseSource == fromBackend {
 		for _, name := range headers.Hidden {
 			h.Del(name)
 		}

@@ -18,7 +18,7 @@ func enforceRateLimits(x *exchange) bool {
 
 	ingress := x.rule.Source.ObjectName
 	var ok bool
-	x.releaseLimiter, ok = x.chain.limiters.acquire(ingress, x.policy.Limits, x.clientAddr, x.startTime)
+	x.releaseRateLimit, ok = x.chain.limiters.acquire(ingress, x.policy.Limits, x.clientAddr, x.startTime)
 	if ok {
 		return false
 	}
@@ -35,8 +35,8 @@ func enforceRateLimits(x *exchange) bool {
 	return x.reject(status, "This client has sent too many requests.")
 }
 
-// limiterSet holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be dropped.
-type limiterSet struct {
+// rateLimiterTable holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be dropped.
+type rateLimiterTable struct {
 	mu        sync.Mutex
 	byIngress map[model.IngressName]*ingressLimiter
 }
@@ -54,7 +54,7 @@ const limiterIdleTTL = time.Hour
 
 // acquire counts a request against the client's limits, and returns false if it exceeds one of them. On success, the
 // caller must call release when the request ends.
-func (s *limiterSet) acquire(
+func (s *rateLimiterTable) acquire(
 	ingress model.IngressName, limits *model.RateLimits, client netip.Addr, now time.Time,
 ) (release func(), ok bool) {
 	if limits.Exempts(client) {
@@ -105,7 +105,7 @@ func clientKey(addr netip.Addr) netip.Addr {
 }
 
 // isAtConnLimit reports whether a client has reached the limit of concurrent requests to an Ingress.
-func (s *limiterSet) isAtConnLimit(ingress model.IngressName, client netip.Addr) bool {
+func (s *rateLimiterTable) isAtConnLimit(ingress model.IngressName, client netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -117,7 +117,7 @@ func (s *limiterSet) isAtConnLimit(ingress model.IngressName, client netip.Addr)
 }
 
 // resetLimiterLocked installs a new limiter for an Ingress, and drops the idle ones. The caller must hold s.mu.
-func (s *limiterSet) resetLimiterLocked(
+func (s *rateLimiterTable) resetLimiterLocked(
 	ingress model.IngressName, limits *model.RateLimits, now time.Time,
 ) *ingressLimiter {
 	for name, limiter := range s.byIngress {
@@ -139,7 +139,7 @@ func (s *limiterSet) resetLimiterLocked(
 }
 
 // forget drops the limiter of a deleted Ingress.
-func (s *limiterSet) forget(ingress model.IngressName) {
+func (s *rateLimiterTable) forget(ingress model.IngressName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byIngress, ingress)
@@ -154,7 +154,7 @@ const maxTrackedClients = 1 << 16
 type rateLimiter struct {
 	interval          time.Duration // between two requests at the allowed rate; 0 means no limit
 	burst             time.Duration // how far a client may get ahead of that rate
-	current, previous map[netip.Addr]time.Time
+	dueAt, olderDueAt map[netip.Addr]time.Time
 }
 
 // newRateLimiter returns a limiter for the given number of requests per period. 0 requests means no limit.
@@ -165,7 +165,7 @@ func newRateLimiter(requests, burstMultiplier int, period time.Duration) rateLim
 	return rateLimiter{
 		interval: period / time.Duration(requests),
 		burst:    period * time.Duration(burstMultiplier),
-		current:  map[netip.Addr]time.Time{},
+		dueAt:    map[netip.Addr]time.Time{},
 	}
 }
 
@@ -176,9 +176,9 @@ func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 	}
 
 	// dueAt is when the client's next request is due at the allowed rate. The client may be ahead by up to r.burst.
-	dueAt, inCurrent := r.current[client]
+	dueAt, inCurrent := r.dueAt[client]
 	if !inCurrent {
-		dueAt = r.previous[client]
+		dueAt = r.olderDueAt[client]
 	}
 	if dueAt.Before(now) {
 		dueAt = now
@@ -188,10 +188,10 @@ func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 	}
 
 	// To bound memory, start a new generation of clients when the map is full, and forget the oldest generation.
-	if !inCurrent && len(r.current) >= maxTrackedClients {
-		r.previous = r.current
-		r.current = map[netip.Addr]time.Time{}
+	if !inCurrent && len(r.dueAt) >= maxTrackedClients {
+		r.olderDueAt = r.dueAt
+		r.dueAt = map[netip.Addr]time.Time{}
 	}
-	r.current[client] = dueAt.Add(r.interval)
+	r.dueAt[client] = dueAt.Add(r.interval)
 	return true
 }

@@ -12,7 +12,7 @@ import (
 func TestLimits(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	name, now := model.IngressName{Name: "i"}, time.Unix(1000, 0)
-	var l limiterSet
+	var l rateLimiterTable
 	limits := &model.RateLimits{PerSecond: 2, Burst: 2, Except: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
 	passed := func(limits *model.RateLimits, client netip.Addr, n int) (all int) {
 		for range n {

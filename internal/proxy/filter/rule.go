@@ -38,7 +38,7 @@ func findRule(x *exchange) bool {
 	}
 	// Snippets have run during the lookup, before the client's address and certificate were known.
 	if result.SnippetRule != nil {
-		result = x.rerunSnippets(req, result)
+		result = x.rerunSnippetsIfNeeded(req, result)
 	}
 
 	// If no path matches, the host may still have an Unmatched rule, whose checks run before the 404.

@@ -14,10 +14,10 @@ import (
 	"minato/internal/route/table"
 )
 
-// rerunSnippets repeats the route lookup if snippets ran with incomplete information about the client. The client's
+// rerunSnippetsIfNeeded repeats the route lookup if snippets ran with incomplete information about the client. The client's
 // address, the allowed header names and the certificate verdict are known only after the host has been found. As in
 // ingress-nginx, snippets never see a forwarded scheme or host.
-func (x *exchange) rerunSnippets(req table.Request, result table.Result) table.Result {
+func (x *exchange) rerunSnippetsIfNeeded(req table.Request, result table.Result) table.Result {
 	// Find out which client address the class would trust. applyProxyConfig changes x.origin, so restore it.
 	original := x.origin
 	x.applyProxyConfig(result.SnippetRule.Controller)
@@ -38,9 +38,9 @@ func (x *exchange) rerunSnippets(req table.Request, result table.Result) table.R
 	return result
 }
 
-// applyInputHeaders applies a snippet's header changes to the incoming request itself, so that access control and
+// applySnippetRequestHeaders applies a snippet's header changes to the incoming request itself, so that access control and
 // variables see the new values.
-func applyInputHeaders(x *exchange) bool {
+func applySnippetRequestHeaders(x *exchange) bool {
 	snippet := x.policy.Snippet
 	if snippet == nil {
 		return false
@@ -51,7 +51,7 @@ func applyInputHeaders(x *exchange) bool {
 		if x.in.Header.HasToken("Connection", change.Name) {
 			x.in.Header.Del("Connection")
 		}
-		setOrDeleteMatching(&x.in.Header, change.Name, x.expandTemplate(change.Value))
+		setOrDeleteHeaderPattern(&x.in.Header, change.Name, x.expandTemplate(change.Value))
 	}
 	return false
 }
@@ -61,15 +61,15 @@ func applyInputHeaders(x *exchange) bool {
 func (x *exchange) removeForwardedHeaders() {
 	h := &x.out.Header
 	*h = slices.DeleteFunc(*h, func(f message.Field) bool {
-		return proxyManagedHeaders.Has(f.Name) && !f.Is(passesHeader)
+		return proxyManagedHeaders.Has(f.Name) && !f.Is(loopTokenHeader)
 	})
-	setOrDeleteMatching(h, "X-Forwarded-*", "")
+	setOrDeleteHeaderPattern(h, "X-Forwarded-*", "")
 	setOrDeleteHeader(h, "X-Request-ID", x.in.Header.Get("X-Request-ID"))
 }
 
-// setOrDeleteMatching is like setOrDeleteHeader, but a name that ends in "*" deletes all headers with that prefix,
+// setOrDeleteHeaderPattern is like setOrDeleteHeader, but a name that ends in "*" deletes all headers with that prefix,
 // except for framing headers.
-func setOrDeleteMatching(h *message.Header, name, value string) {
+func setOrDeleteHeaderPattern(h *message.Header, name, value string) {
 	prefix, isWildcard := strings.CutSuffix(name, "*")
 	if !isWildcard {
 		setOrDeleteHeader(h, name, value)
@@ -97,7 +97,7 @@ var contentTypeByExtension = map[string]string{
 // "return" directive.
 func (x *exchange) prepareSnippetResponse(snippet *model.Snippet) {
 	h := &x.response.Header
-	if x.source == fromBackend {
+	if x.responseSource == fromBackend {
 		for _, name := range snippet.HiddenHeaders {
 			h.Del(name)
 		}
@@ -105,7 +105,7 @@ func (x *exchange) prepareSnippetResponse(snippet *model.Snippet) {
 
 	// The rest applies only to a "return" that is not a redirect.
 	static := x.policy.StaticResponse
-	if x.source != fromPolicy || static == nil || len(static.Location) > 0 {
+	if x.responseSource != fromPolicy || static == nil || len(static.Location) > 0 {
 		return
 	}
 
@@ -129,7 +129,7 @@ func (x *exchange) applyResponseHeaders(values []string) {
 	// First apply the headers that replace or delete existing ones.
 	for i, header := range x.policy.ResponseHeaders {
 		if !header.Add && (header.Match == nil || x.responseMatches(header.Match)) {
-			setOrDeleteMatching(h, header.Name, values[i])
+			setOrDeleteHeaderPattern(h, header.Name, values[i])
 		}
 	}
 

@@ -74,20 +74,20 @@ func (x *exchange) expandSubstitutions(templates []model.SubFilterPair) []substi
 // a match.
 type subFilterStream struct {
 	message.Stream
-	pairs       []substitution // still searched for; if two match at the same position, the first wins
-	once        bool           // replace only the first match of each pair
-	isFirstByte [256]bool      // true for the first byte of each search string, in lower case
+	pairs         []substitution // still searched for; if two match at the same position, the first wins
+	replaceOnce   bool           // replace only the first match of each pair
+	canStartMatch [256]bool      // true for the first byte of each search string, in lower case
 
-	buffer  [16 * model.MaxSubFilterLength]byte
-	pending []byte // the part of buffer that has not been searched yet
-	output  string // ready to be read; may point into buffer
-	readErr error  // returned after the buffered bytes
+	buffer     [16 * model.MaxSubFilterLength]byte
+	unsearched []byte // the part of buffer that has not been searched yet
+	output     string // ready to be read; may point into buffer
+	readErr    error  // returned after the buffered bytes
 }
 
 func newSubFilterStream(stream message.Stream, pairs []substitution, once bool) *subFilterStream {
-	s := &subFilterStream{Stream: stream, pairs: pairs, once: once}
+	s := &subFilterStream{Stream: stream, pairs: pairs, replaceOnce: once}
 	for _, pair := range pairs {
-		s.isFirstByte[lowerByte(pair.from[0])] = true
+		s.canStartMatch[lowerByte(pair.from[0])] = true
 	}
 	return s
 }
@@ -98,9 +98,9 @@ func (s *subFilterStream) Ready() bool { return s.fillOutput() || s.readErr != n
 func (s *subFilterStream) Read(p []byte) (int, error) {
 	// If more input is needed, move the bytes of a partial match to the start of the buffer, and read behind them.
 	if !s.fillOutput() && s.readErr == nil {
-		kept := copy(s.buffer[:], s.pending)
+		kept := copy(s.buffer[:], s.unsearched)
 		read, err := s.Stream.Read(s.buffer[kept:])
-		s.pending = s.buffer[:kept+read]
+		s.unsearched = s.buffer[:kept+read]
 		s.readErr = err
 	}
 
@@ -122,14 +122,14 @@ func (s *subFilterStream) fillOutput() bool {
 		offset, pairIndex := s.findMatch()
 		switch {
 		case offset > 0: // pass through the bytes before the match
-			s.output = message.UnsafeString(s.pending[:offset])
-			s.pending = s.pending[offset:]
+			s.output = message.UnsafeString(s.unsearched[:offset])
+			s.unsearched = s.unsearched[offset:]
 		case pairIndex < 0: // nothing is pending, or only the start of a possible match
 			return false
 		default: // a match is at the start, so emit its replacement
 			s.output = s.pairs[pairIndex].to
-			s.pending = s.pending[len(s.pairs[pairIndex].from):]
-			if s.once {
+			s.unsearched = s.unsearched[len(s.pairs[pairIndex].from):]
+			if s.replaceOnce {
 				s.pairs = slices.Delete(s.pairs, pairIndex, pairIndex+1)
 			}
 		}
@@ -140,12 +140,12 @@ func (s *subFilterStream) fillOutput() bool {
 // findMatch returns the offset of the first match in s.pending and the index of its pair. If there is no complete match
 // yet, the index is -1, and the offset is the number of bytes that can be passed through unchanged.
 func (s *subFilterStream) findMatch() (offset, pairIndex int) {
-	for offset, c := range s.pending {
-		if !s.isFirstByte[lowerByte(c)] {
+	for offset, c := range s.unsearched {
+		if !s.canStartMatch[lowerByte(c)] {
 			continue
 		}
 
-		remaining := s.pending[offset:]
+		remaining := s.unsearched[offset:]
 		for i, pair := range s.pairs {
 			matched := commonPrefixLen(remaining, pair.from)
 			if matched == len(pair.from) {
@@ -156,7 +156,7 @@ func (s *subFilterStream) findMatch() (offset, pairIndex int) {
 			}
 		}
 	}
-	return len(s.pending), -1
+	return len(s.unsearched), -1
 }
 
 // commonPrefixLen returns the number of leading bytes in which a and b are equal, ignoring ASCII case.

@@ -15,7 +15,7 @@ func checkSyntax(x *exchange) bool {
 		return x.reject(http.StatusMethodNotAllowed, "This method is not served.")
 	}
 
-	if !isValidRequestLine(x.in) || hasDuplicateSingleton(x.in.Header) {
+	if !isValidRequestLine(x.in) || repeatsSingletonHeader(x.in.Header) {
 		x.response.CloseConn = true
 		return x.reject(http.StatusBadRequest,
 			"The request line or the host is malformed, or a header such as Authorization appears twice.")
@@ -57,8 +57,8 @@ func isValidRequestLine(r *message.Request) bool {
 var singletonHeaders = message.NewNameSet("Authorization", "Content-Range", "Expect", "If-Match", "If-Modified-Since",
 	"If-None-Match", "If-Range", "If-Unmodified-Since", "Proxy-Authorization")
 
-// hasDuplicateSingleton reports whether one of the singletonHeaders appears more than once in h.
-func hasDuplicateSingleton(h message.Header) bool {
+// repeatsSingletonHeader reports whether one of the singletonHeaders appears more than once in h.
+func repeatsSingletonHeader(h message.Header) bool {
 	for i, field := range h {
 		if !singletonHeaders.Has(field.Name) {
 			continue

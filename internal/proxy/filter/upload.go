@@ -134,19 +134,19 @@ func (u *upload) bodyError() error {
 // read deadline, because a client that is receiving data need not send any, as in a gRPC stream.
 type duplexResponse struct {
 	message.Stream
-	upload     *upload
-	extendedAt time.Time
+	upload             *upload
+	deadlineExtendedAt time.Time
 }
 
 func (d *duplexResponse) Read(p []byte) (int, error) {
 	// Extend the deadline only occasionally: with HTTP/2, each change costs a message to the connection's goroutine.
 	u := d.upload
 	extendInterval := u.readTimeout / 64
-	if time.Since(d.extendedAt) > extendInterval {
+	if time.Since(d.deadlineExtendedAt) > extendInterval {
 		u.mu.Lock()
-		d.extendedAt = time.Now()
+		d.deadlineExtendedAt = time.Now()
 		if u.reading && !u.closed {
-			deadline := d.extendedAt.Add(u.readTimeout + extendInterval)
+			deadline := d.deadlineExtendedAt.Add(u.readTimeout + extendInterval)
 			_ = u.client.SetReadDeadline(deadline) // upload.Read reports any error
 		}
 		u.mu.Unlock()

@@ -147,7 +147,7 @@ func (x *exchange) snippetVariable(name string) string {
 	case table.AllValuesPrefix + "http_cookie":
 		return req.Header.JoinWith("Cookie", "; ")
 	case "upstream_http_set_cookie": // not joined, because a browser would read a list as one broken cookie
-		return x.authHeader.Get("Set-Cookie")
+		return x.authResponseHeader.Get("Set-Cookie")
 	}
 
 	if header, ok := strings.CutPrefix(name, table.AllValuesPrefix+"http_"); ok {
@@ -157,7 +157,7 @@ func (x *exchange) snippetVariable(name string) string {
 		return x.response.Header.Join(dashReplacer.Replace(header))
 	}
 	if header, ok := strings.CutPrefix(name, "upstream_http_"); ok { // here the upstream is the auth server
-		return x.authHeader.Join(dashReplacer.Replace(header))
+		return x.authResponseHeader.Join(dashReplacer.Replace(header))
 	}
 	if cookie, ok := strings.CutPrefix(name, "upstream_cookie_"); ok {
 		return x.authResponseCookie(cookie)
@@ -171,7 +171,7 @@ func (x *exchange) snippetVariable(name string) string {
 
 // authResponseCookie returns the value of a cookie that the auth server has set, without its attributes.
 func (x *exchange) authResponseCookie(name string) string {
-	for line := range x.authHeader.Values("Set-Cookie") {
+	for line := range x.authResponseHeader.Values("Set-Cookie") {
 		if value, ok := strings.CutPrefix(line, name+"="); ok {
 			value, _, _ = strings.Cut(value, ";")
 			return value

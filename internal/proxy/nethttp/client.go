@@ -140,7 +140,7 @@ type callState struct {
 	mu               sync.Mutex
 	interimWriter    message.InterimWriter // nil once the final response has arrived
 	interimCount     int                   // number of 1xx responses received
-	interimDone      chan struct{}         // closed once all 1xx responses are forwarded; nil if there were none
+	interimForwarded chan struct{}         // closed once all 1xx responses are forwarded; nil if there were none
 	conn             net.Conn
 	pausedConn       *wire.BackendConn // connection whose read timeout is paused during the upload
 	bodyWasRead      bool
@@ -242,9 +242,9 @@ func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error 
 
 	// Each goroutine waits for the previous one, which keeps the responses in order.
 	writer := c.interimWriter
-	previous := c.interimDone
+	previous := c.interimForwarded
 	done := make(chan struct{})
-	c.interimDone = done
+	c.interimForwarded = done
 	go func() {
 		defer close(done)
 		if previous != nil {
@@ -263,7 +263,7 @@ func (c *callState) finishRoundTrip() net.Conn {
 	c.interimWriter = nil
 	c.responseReceived = true
 	conn := c.conn
-	interimDone := c.interimDone
+	interimDone := c.interimForwarded
 	c.mu.Unlock()
 
 	if interimDone != nil {

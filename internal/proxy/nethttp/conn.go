@@ -9,15 +9,15 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// framedConn is an HTTP/1 client connection that passes all bytes through a framingScanner before net/http sees them.
-type framedConn struct {
+// framingCheckConn is an HTTP/1 client connection that passes all bytes through a framingScanner before net/http sees them.
+type framingCheckConn struct {
 	net.Conn
-	ctx        context.Context
-	scanner    framingScanner
-	rejected   atomic.Bool // ambiguous framing was found, so nothing more is read
-	midRequest atomic.Bool // the last read ended in the middle of a request
-	upgraded   atomic.Bool // the connection now carries another protocol, such as WebSocket
-	closed     atomic.Bool
+	ctx                 context.Context
+	scanner             framingScanner
+	sawAmbiguousFraming atomic.Bool // ambiguous framing was found, so nothing more is read
+	midRequest          atomic.Bool // the last read ended in the middle of a request
+	upgraded            atomic.Bool // the connection now carries another protocol, such as WebSocket
+	closed              atomic.Bool
 
 	reachedHandler atomic.Bool // the current request has reached the handler
 	rejections     *message.RejectionCounter
@@ -25,8 +25,8 @@ type framedConn struct {
 
 // Read returns the bytes that the scanner accepts. After ambiguous framing, it returns the bytes before the fault, and
 // from then on ErrAmbiguousFraming. It reads again if the scanner has removed all bytes as empty lines.
-func (c *framedConn) Read(p []byte) (int, error) {
-	for !c.rejected.Load() {
+func (c *framingCheckConn) Read(p []byte) (int, error) {
+	for !c.sawAmbiguousFraming.Load() {
 		if c.closed.Load() {
 			return 0, net.ErrClosed
 		}
@@ -38,7 +38,7 @@ func (c *framedConn) Read(p []byte) (int, error) {
 
 		validLen, scanErr := c.scanner.scan(p[:n])
 		if scanErr != nil {
-			c.rejected.Store(true)
+			c.sawAmbiguousFraming.Store(true)
 			c.rejections.Inc(message.BadLength)
 		}
 
@@ -51,11 +51,11 @@ func (c *framedConn) Read(p []byte) (int, error) {
 }
 
 // CloseWrite half-closes the connection.
-func (c *framedConn) CloseWrite() error { return wire.CloseWrite(c.Conn) }
+func (c *framingCheckConn) CloseWrite() error { return wire.CloseWrite(c.Conn) }
 
 // Close closes the connection. If the client is still sending a request, it lingers in the background so that the
 // client can read the response first.
-func (c *framedConn) Close() error {
+func (c *framingCheckConn) Close() error {
 	if c.closed.Swap(true) {
 		return nil
 	}

@@ -22,15 +22,15 @@ import (
 
 // exchange holds the state of one client request, and implements message.Responder for it.
 type exchange struct {
-	w            http.ResponseWriter
-	controller   http.ResponseController
-	client       *clientConn
-	ioTimeout    time.Duration
-	request      message.Request
-	upload       requestBody
-	watchdog     *writeWatchdog // nil with HTTP/1.1, whose connection has its own write timeout
-	responseSent bool
-	fields       [16]message.Field // enough for most requests
+	w             http.ResponseWriter
+	controller    http.ResponseController
+	client        *clientConn
+	ioTimeout     time.Duration
+	request       message.Request
+	upload        requestBody
+	watchdog      *writeWatchdog // nil with HTTP/1.1, whose connection has its own write timeout
+	responseSent  bool
+	headerStorage [16]message.Field // enough for most requests
 }
 
 var exchangePool = sync.Pool{New: func() any { return new(exchange) }}
@@ -51,14 +51,14 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 		w:          w,
 		controller: *http.NewResponseController(w),
 		ioTimeout:  ioTimeout,
-		client:     r.Context().Value(clientKey{}).(*clientConn),
+		client:     r.Context().Value(clientConnKey{}).(*clientConn),
 	}
 
 	x.request = message.Request{
 		Method:   r.Method,
 		Host:     r.Host,
 		Path:     cmp.Or(r.URL.RawPath, r.URL.EscapedPath(), "/"),
-		Header:   appendHeader(x.fields[:0], r.Header),
+		Header:   appendHeader(x.headerStorage[:0], r.Header),
 		Target:   r.RequestURI,
 		Protocol: r.Proto,
 		Conn:     x.client.info,
@@ -68,8 +68,8 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	}
 
 	// framed is set only for HTTP/1. Tell it that the next response comes from the handler, and is not a rejection.
-	if x.client.framed != nil {
-		x.client.framed.reachedHandler.Store(true)
+	if x.client.http1Conn != nil {
+		x.client.http1Conn.reachedHandler.Store(true)
 	}
 
 	for i, f := range x.request.Header { // net/http and quic-go trim values only for HTTP/1
@@ -87,14 +87,14 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 		x.upload.Reader = r.Body
 		x.request.Body = message.Body{Length: r.ContentLength, Stream: &x.upload}
 	}
-	if x.client.framed != nil {
+	if x.client.http1Conn != nil {
 		x.prepareHTTP1(r)
 	}
 
 	h.Serve(r.Context(), &x.request, x)
 	// Without a complete response, abort the connection or stream. net/http does that on this panic.
 	if !x.responseSent {
-		if x.client.framed != nil { // or http.Server waits for the rest of the body before it closes the connection
+		if x.client.http1Conn != nil { // or http.Server waits for the rest of the body before it closes the connection
 			_ = x.controller.SetReadDeadline(wire.ExpiredDeadline())
 		}
 		panic(http.ErrAbortHandler)
@@ -174,7 +174,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 	if x.request.Protocol == "HTTP/1.0" { // HTTP/1.0 has no 1xx responses
 		return
 	}
-	if x.client.framed != nil && x.isUploading() && x.request.Header.Get("Expect") != "" {
+	if x.client.http1Conn != nil && x.isUploading() && x.request.Header.Get("Expect") != "" {
 		return // reading the body may write "100 Continue" now, and net/http does not synchronize the two
 	}
 
@@ -200,7 +200,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 
 // Respond implements message.Responder. It sends the response, and returns the number of body bytes sent.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
-	if x.watchdog.hasReset() { // in HTTP/3, the response would follow a partly written 1xx response
+	if x.watchdog.hasTimedOut() { // in HTTP/3, the response would follow a partly written 1xx response
 		return 0, os.ErrDeadlineExceeded
 	}
 
@@ -221,7 +221,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 
 	// The remainder of a partly read body must never be parsed as another request.
 	uploading := x.isUploading()
-	partlyReadHTTP1 := uploading && x.client.framed != nil
+	partlyReadHTTP1 := uploading && x.client.http1Conn != nil
 	if r.CloseConn || partlyReadHTTP1 {
 		h.Set("Connection", "close")
 	}
@@ -319,7 +319,7 @@ func (x *exchange) writeBody(p []byte, alreadySent int64) error {
 // ensureWatchdog creates the write watchdog for an HTTP/2 or HTTP/3 stream before a write that may block. Most
 // responses are short and never need one.
 func (x *exchange) ensureWatchdog() {
-	if x.client.framed == nil && x.watchdog == nil {
+	if x.client.http1Conn == nil && x.watchdog == nil {
 		x.watchdog = &writeWatchdog{
 			timeout:       x.ioTimeout,
 			activeWriters: &x.client.activeWriters,
@@ -351,7 +351,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 		return message.ErrAmbiguousFraming
 	}
 
-	x.client.framed.upgraded.Store(true)
+	x.client.http1Conn.upgraded.Store(true)
 	c, rw, err := x.controller.Hijack()
 	if err != nil {
 		return err
@@ -371,6 +371,6 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	// net/http may already have read the client's first bytes of the new protocol.
 	alreadyRead, _ := rw.Peek(rw.Reader.Buffered())
 	clientSide := wire.WithPrefix(c, bytes.Clone(alreadyRead))
-	wire.CopyBidirectional(x.client.framed.ctx, clientSide, r.Tunnel, x.ioTimeout)
+	wire.CopyBidirectional(x.client.http1Conn.ctx, clientSide, r.Tunnel, x.ioTimeout)
 	return nil
 }

@@ -27,7 +27,7 @@ func TestEarlyHintsLeaveTheHeaderOfTheResponseAsItWas(t *testing.T) {
 func TestEarlyHintsAreNotWrittenBesideA100Continue(t *testing.T) {
 	for ended, want := range map[bool]int{false: 0, true: http.StatusEarlyHints} {
 		w := new(httptest.ResponseRecorder)
-		x := &exchange{client: &clientConn{framed: new(framedConn)}, w: w}
+		x := &exchange{client: &clientConn{http1Conn: new(framingCheckConn)}, w: w}
 		x.request.Header.Add("Expect", "100-continue")
 		x.request.Body.Stream = &x.upload
 		x.upload.sawEOF.Store(ended)

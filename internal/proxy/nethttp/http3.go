@@ -54,12 +54,12 @@ type QUICClient struct {
 type quicConn struct {
 	*QUICClient
 	clientConn
-	conn              *quic.Conn
-	abortCtx          context.Context    // cancelled when the connection must be closed
-	startDraining     context.CancelFunc // rejects new requests, and closes after the running ones
-	activeStreams     atomic.Int32
-	headerClaims      sync.Map                  // quic.StreamID to *connlimit.Claim, while the header is being read
-	lastStreamEndedAt atomic.Pointer[time.Time] // nil until a stream has ended
+	conn               *quic.Conn
+	abortCtx           context.Context    // cancelled when the connection must be closed
+	startDraining      context.CancelFunc // rejects new requests, and closes after the running ones
+	activeStreams      atomic.Int32
+	headerMemoryClaims sync.Map                  // quic.StreamID to *connlimit.Claim, while the header is being read
+	lastStreamEndedAt  atomic.Pointer[time.Time] // nil until a stream has ended
 }
 
 type quicConnKey struct{}
@@ -172,7 +172,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 		ReadHeaderTimeout: c.ReadHeaderTimeout,
 		Handler:           http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.serveRequest(c, w, r) }),
 		ConnContext: func(ctx context.Context, _ *quic.Conn) context.Context {
-			return context.WithValue(ctx, clientKey{}, &c.clientConn)
+			return context.WithValue(ctx, clientConnKey{}, &c.clientConn)
 		},
 	}
 
@@ -210,7 +210,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 			}
 
 			c.activeStreams.Add(1)
-			c.headerClaims.Store(s.StreamID(), &claim)
+			c.headerMemoryClaims.Store(s.StreamID(), &claim)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
 				// serveRequest releases the claim. If it is still held, the request never reached the handler.
@@ -232,12 +232,12 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	}
 
 	startDraining()
-	c.awaitQuiet()
+	c.awaitResponsesDelivered()
 }
 
 // releaseHeaderClaim frees the memory reserved for a stream's header, and reports whether it was still reserved.
 func (c *quicConn) releaseHeaderClaim(stream quic.StreamID) (held bool) {
-	claim, held := c.headerClaims.LoadAndDelete(stream)
+	claim, held := c.headerMemoryClaims.LoadAndDelete(stream)
 	if held {
 		claim.(*connlimit.Claim).Release()
 	}
@@ -283,8 +283,8 @@ const (
 	maxQuietChecks = 5
 )
 
-// awaitQuiet blocks until no request is running and the last response has most likely arrived.
-func (c *quicConn) awaitQuiet() {
+// awaitResponsesDelivered blocks until no request is running and the last response has most likely arrived.
+func (c *quicConn) awaitResponsesDelivered() {
 	for checks := 0; checks < maxQuietChecks; checks++ {
 		wasBusy := c.activeStreams.Load() > 0
 		packetsBefore := c.conn.ConnectionStats().PacketsSent

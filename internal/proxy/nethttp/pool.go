@@ -30,11 +30,11 @@ type connPool struct {
 
 type pooledConn struct {
 	*http.ClientConn
-	socket           *wire.BackendConn
-	activeRequests   uint32
-	startingRequests atomic.Int32 // requests that have no stream yet, and so are not counted by ClientConn
-	gotResponse      bool         // a response has arrived, so the backend's stream limit is known
-	exclusive        bool         // takes no new requests; closed when idle, unless a response arrives
+	socket                *wire.BackendConn
+	activeRequests        uint32
+	requestsWithoutStream atomic.Int32 // requests that have no stream yet, and so are not counted by ClientConn
+	gotResponse           bool         // a response has arrived, so the backend's stream limit is known
+	refusesNewRequests    bool         // takes no new requests; closed when idle, unless a response arrives
 }
 
 // freeStreams returns a lower bound on how many more requests the connection can take. The caller holds the pool's
@@ -44,7 +44,7 @@ type pooledConn struct {
 // stream, while the requests queued behind it hold the reservations for all streams.
 func (c *pooledConn) freeStreams() int {
 	// Load this first, so that a request that starts in between is counted twice rather than missed.
-	starting := int(c.startingRequests.Load())
+	starting := int(c.requestsWithoutStream.Load())
 	return c.Available() - starting
 }
 
@@ -73,16 +73,16 @@ func newHTTP2Conn(conn net.Conn, idleTimeout time.Duration) (*http.ClientConn, e
 // response body, whose Close releases the connection.
 type connLease struct {
 	io.ReadCloser
-	pool        *connPool
-	exclusive   bool // the attempt needs a new connection of its own
-	conn        *pooledConn
-	started     atomic.Bool
-	releaseOnce sync.Once
+	pool         *connPool
+	needsOwnConn bool // the attempt needs a new connection of its own
+	conn         *pooledConn
+	hasStarted   atomic.Bool
+	releaseOnce  sync.Once
 }
 
 // RoundTrip implements http.RoundTripper. It returns message.ErrUnprocessed if the request is safe to retry.
 func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
-	conn, err := l.pool.acquireConn(r.Context(), l.exclusive)
+	conn, err := l.pool.acquireConn(r.Context(), l.needsOwnConn)
 	if err != nil {
 		if r.Body != nil {
 			r.Body.Close()
@@ -114,8 +114,8 @@ func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (l *connLease) markStarted() {
-	if !l.started.Swap(true) {
-		l.conn.startingRequests.Add(-1)
+	if !l.hasStarted.Swap(true) {
+		l.conn.requestsWithoutStream.Add(-1)
 	}
 }
 
@@ -140,7 +140,7 @@ func (p *connPool) acquireConn(ctx context.Context, exclusive bool) (*pooledConn
 		conn.Close()
 		return c, nil
 	}
-	return p.addConn(conn, &pooledConn{socket: socket, activeRequests: 1, exclusive: exclusive})
+	return p.addConn(conn, &pooledConn{socket: socket, activeRequests: 1, refusesNewRequests: exclusive})
 }
 
 // dialDetached dials the backend. It lets one dial at a time outlive its request and add its connection to the pool.
@@ -186,7 +186,7 @@ func (p *connPool) addConn(conn net.Conn, c *pooledConn) (_ *pooledConn, err err
 	}
 
 	// The request that has dialed the connection, if any, has no stream yet.
-	c.startingRequests.Store(int32(c.activeRequests))
+	c.requestsWithoutStream.Store(int32(c.activeRequests))
 
 	p.mu.Lock()
 	p.conns = append(p.conns, c)
@@ -212,10 +212,10 @@ func (p *connPool) reserveSharedConn(exclusive bool) *pooledConn {
 
 	for _, c := range p.conns {
 		// Until its first response, a connection's stream limit is unknown, so assume the limit seen last.
-		mayShare := !c.exclusive && (c.gotResponse || c.activeRequests < p.maxStreams.Load())
+		mayShare := !c.refusesNewRequests && (c.gotResponse || c.activeRequests < p.maxStreams.Load())
 		if mayShare && c.freeStreams() > 0 {
 			c.activeRequests++
-			c.startingRequests.Add(1)
+			c.requestsWithoutStream.Add(1)
 			return c
 		}
 	}
@@ -230,7 +230,7 @@ func (p *connPool) recordResponse(c *pooledConn) {
 		p.updateMaxStreams(c)
 	}
 	c.gotResponse = true
-	c.exclusive = false
+	c.refusesNewRequests = false
 }
 
 // updateMaxStreams records a lower bound on the backend's stream limit. The caller holds p.mu.
@@ -249,8 +249,8 @@ func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	c.activeRequests--
 	unneeded := c.activeRequests == 0 && (c.Available() == 0 || p.isSpare(c)) // Available is 0 after a GOAWAY
 	// keep new requests off a connection that is going to close
-	c.exclusive = c.exclusive || stalled || unneeded
-	shouldClose := c.exclusive && c.activeRequests == 0
+	c.refusesNewRequests = c.refusesNewRequests || stalled || unneeded
+	shouldClose := c.refusesNewRequests && c.activeRequests == 0
 	p.mu.Unlock()
 
 	if shouldClose {
@@ -266,7 +266,7 @@ func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 func (p *connPool) isSpare(c *pooledConn) bool {
 	var idleCapacity int64
 	for _, other := range p.conns {
-		if other != c && other.activeRequests == 0 && !other.exclusive {
+		if other != c && other.activeRequests == 0 && !other.refusesNewRequests {
 			idleCapacity += int64(p.maxStreams.Load())
 		}
 	}
@@ -286,7 +286,7 @@ func (p *connPool) closeIdle() {
 	p.mu.Lock()
 	for _, c := range p.conns {
 		if c.activeRequests == 0 {
-			c.exclusive = true
+			c.refusesNewRequests = true
 			idle = append(idle, c)
 		}
 	}

@@ -156,8 +156,8 @@ func TestAConnectionThatTheBackendClosesLeavesThePool(t *testing.T) {
 
 // A new release of Go fails here if it no longer has fixed values for these errors.
 func TestRequestsThatNoBackendHasSeenAreUnprocessed(t *testing.T) {
-	used, usedErr := dialGoingAway()
-	unused, unusedErr := dialGoingAway()
+	used, usedErr := newFakeGoAwayConn()
+	unused, unusedErr := newFakeGoAwayConn()
 	if err := errors.Join(usedErr, unusedErr); err != nil {
 		t.Fatal(err)
 	}

@@ -18,9 +18,9 @@ import (
 
 // Write sends response bytes, and counts the error responses that net/http generates without calling the handler.
 // Rejections for ambiguous framing are left out, because Read has already counted them.
-func (c *framedConn) Write(p []byte) (int, error) {
+func (c *framingCheckConn) Write(p []byte) (int, error) {
 	// Setting the flag here makes sure that only the first write of a response is examined.
-	if !c.reachedHandler.Swap(true) && !c.rejected.Load() {
+	if !c.reachedHandler.Swap(true) && !c.sawAmbiguousFraming.Load() {
 		// After "HTTP/1." come the minor version, a space and the three digits of the status.
 		if rest, ok := bytes.CutPrefix(p, []byte("HTTP/1.")); ok && len(rest) >= len("1 400") {
 			status, _ := strconv.Atoi(string(rest[2:5]))

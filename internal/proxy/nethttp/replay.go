@@ -16,18 +16,18 @@ const maxReplayBytes = message.BackendWindowSize
 type replayBuffer struct {
 	message.Stream
 
-	mu      sync.Mutex
-	changed sync.Cond
-	buf     []byte
-	readErr error // error or io.EOF that follows buf
+	mu           sync.Mutex
+	stateChanged sync.Cond
+	buf          []byte
+	readErr      error // error or io.EOF that follows buf
 	// a call of readMore is running
-	filling     bool
-	lastAttempt bool // there will be no further attempt
+	readingClient bool
+	isLastAttempt bool // there will be no further attempt
 }
 
 func newReplayBuffer(body message.Stream) *replayBuffer {
 	r := &replayBuffer{Stream: body}
-	r.changed.L = &r.mu
+	r.stateChanged.L = &r.mu
 	return r
 }
 
@@ -38,7 +38,7 @@ func (r *replayBuffer) newReader() *replayReader { return &replayReader{replayBu
 func (r *replayBuffer) canReplay() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.lastAttempt
+	return !r.isLastAttempt
 }
 
 var readBufPool = sync.Pool{New: func() any { return new([16 << 10]byte) }}
@@ -54,8 +54,8 @@ func (r *replayBuffer) readMore() {
 	defer r.mu.Unlock()
 	r.buf = append(r.buf, readBuf[:n]...)
 	r.readErr = err
-	r.filling = false
-	r.changed.Broadcast()
+	r.readingClient = false
+	r.stateChanged.Broadcast()
 }
 
 // replayReader is the body of one attempt.
@@ -71,21 +71,21 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 	r.mu.Lock()
 	// Loop while this attempt has read the whole buffer, and the client has more to send.
 	for !r.closed && r.offset == len(r.buf) && r.readErr == nil {
-		if r.filling {
-			r.changed.Wait()
+		if r.readingClient {
+			r.stateChanged.Wait()
 			continue
 		}
 
 		// If no retry will come, or the body is too large to keep, stop buffering.
-		if r.lastAttempt || len(r.buf) > maxReplayBytes {
-			r.lastAttempt = true
+		if r.isLastAttempt || len(r.buf) > maxReplayBytes {
+			r.isLastAttempt = true
 			r.buf = nil
 			r.offset = 0
 			r.mu.Unlock()
 			return r.Stream.Read(p)
 		}
 
-		r.filling = true
+		r.readingClient = true
 		r.mu.Unlock()
 		if r.Ready() {
 			r.readMore()
@@ -115,12 +115,12 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 func (r *replayReader) markLastAttempt() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lastAttempt = true
+	r.isLastAttempt = true
 	r.freeBufferIfDone()
 }
 
 func (r *replayReader) freeBufferIfDone() {
-	if r.lastAttempt && (r.closed || r.offset == len(r.buf)) {
+	if r.isLastAttempt && (r.closed || r.offset == len(r.buf)) {
 		r.buf = nil
 		r.offset = 0
 	}
@@ -135,8 +135,8 @@ func (r *replayReader) Close() error {
 	}
 
 	r.closed = true
-	r.changed.Broadcast()
-	if !r.lastAttempt {
+	r.stateChanged.Broadcast()
+	if !r.isLastAttempt {
 		return nil
 	}
 	r.freeBufferIfDone()

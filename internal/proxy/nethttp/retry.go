@@ -7,11 +7,11 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Limits on the attempts at one backend. After maxSharedAttempts, a request gets a new connection of its own, where no
+// Limits on the attempts at one backend. After maxAttemptsOnSharedConns, a request gets a new connection of its own, where no
 // limit on streams or requests can refuse it.
 const (
-	maxSharedAttempts = 2
-	maxAttempts       = 4
+	maxAttemptsOnSharedConns = 2
+	maxAttempts              = 4
 )
 
 // sendUntilProcessed sends a request over HTTP/2, and retries it for as long as the backend refuses it unprocessed, up
@@ -26,7 +26,7 @@ func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, r
 	}
 
 	for attempt := range maxAttempts {
-		lease := &connLease{pool: c.pool, exclusive: attempt >= maxSharedAttempts}
+		lease := &connLease{pool: c.pool, needsOwnConn: attempt >= maxAttemptsOnSharedConns}
 		err := c.sendWithReplay(ctx, lease, req, replay, res)
 		if !errors.Is(err, message.ErrUnprocessed) || (replay != nil && !replay.canReplay()) {
 			return err

@@ -23,9 +23,9 @@ import (
 type Server struct {
 	ctx        context.Context
 	httpServer *graceful.Server
-	queue      chan net.Conn
+	connQueue  chan net.Conn
 	rejections *message.RejectionCounter
-	requests   sync.WaitGroup // includes tunnels, which http.Server does not track
+	requestWG  sync.WaitGroup // includes tunnels, which http.Server does not track
 
 	mu      sync.Mutex
 	clients map[net.Conn]*clientConn
@@ -34,17 +34,17 @@ type Server struct {
 // clientConn is the server's state for one client connection.
 type clientConn struct {
 	info          *message.Conn
-	framed        *framedConn  // nil with HTTP/2
-	activeWriters atomic.Int32 // streams currently in a write; see writeWatchdog
+	http1Conn     *framingCheckConn // nil with HTTP/2
+	activeWriters atomic.Int32      // streams currently in a write; see writeWatchdog
 }
 
-type clientKey struct{}
+type clientConnKey struct{}
 
 // NewServer starts a Server, which runs until Shutdown. readHeaderTimeout limits reading a request header, ioTimeout a
 // stall within a body, and idleTimeout the wait between requests. Requests and tunnels are cancelled when ctx ends.
 func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTimeout, idleTimeout time.Duration,
 	window connlimit.FlowControlWindow, rejections *message.RejectionCounter, log *slog.Logger) *Server {
-	s := &Server{ctx: ctx, queue: make(chan net.Conn), clients: map[net.Conn]*clientConn{}, rejections: rejections}
+	s := &Server{ctx: ctx, connQueue: make(chan net.Conn), clients: map[net.Conn]*clientConn{}, rejections: rejections}
 
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -53,15 +53,15 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 
 	s.httpServer = graceful.New(&http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			s.requests.Add(1)
-			defer s.requests.Done()
+			s.requestWG.Add(1)
+			defer s.requestWG.Done()
 			serveHTTP(h, w, r, ioTimeout, rejections)
 		}),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			return context.WithValue(ctx, clientKey{}, s.clients[c])
+			return context.WithValue(ctx, clientConnKey{}, s.clients[c])
 		},
 		ConnState:           s.trackState,
 		ReadHeaderTimeout:   readHeaderTimeout,
@@ -84,7 +84,7 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 
 	listening := make(chan struct{})
 	onAccept := sync.OnceFunc(func() { close(listening) })
-	go s.httpServer.Serve(&queueListener{queue: s.queue, onAccept: onAccept})
+	go s.httpServer.Serve(&queueListener{queue: s.connQueue, onAccept: onAccept})
 	<-listening // otherwise Shutdown could run first, and the last connections would never be accepted
 	return s
 }
@@ -92,7 +92,7 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 // trackState is the ConnState hook of the http.Server. It resets the per-request flag of an idle connection, and
 // forgets a connection that was closed or hijacked.
 func (s *Server) trackState(c net.Conn, state http.ConnState) {
-	if framed, ok := c.(*framedConn); ok && state == http.StateIdle {
+	if framed, ok := c.(*framingCheckConn); ok && state == http.StateIdle {
 		framed.reachedHandler.Store(false)
 	}
 	if state != http.StateClosed && state != http.StateHijacked {
@@ -113,14 +113,14 @@ func (s *Server) trackState(c net.Conn, state http.ConnState) {
 func (s *Server) AddConn(c net.Conn, info *message.Conn, http2 bool) {
 	client := &clientConn{info: info}
 	if !http2 {
-		client.framed = &framedConn{Conn: c, ctx: s.ctx, rejections: s.rejections}
-		c = client.framed
+		client.http1Conn = &framingCheckConn{Conn: c, ctx: s.ctx, rejections: s.rejections}
+		c = client.http1Conn
 	}
 
 	s.mu.Lock()
 	s.clients[c] = client
 	s.mu.Unlock()
-	s.queue <- c
+	s.connQueue <- c
 }
 
 // Shutdown makes each connection close after its next response. Connections may still be added until awaitAdded
@@ -129,12 +129,12 @@ func (s *Server) AddConn(c net.Conn, info *message.Conn, http2 bool) {
 func (s *Server) Shutdown(ctx context.Context, linger time.Duration, awaitAdded func()) {
 	go func() {
 		awaitAdded()
-		close(s.queue)
+		close(s.connQueue)
 	}()
 	if s.httpServer.Shutdown(ctx, linger) != nil {
 		s.httpServer.Close()
 	}
-	s.requests.Wait()
+	s.requestWG.Wait()
 }
 
 // queueListener is a net.Listener that feeds queued connections to http.Server. It ends when the queue is closed; its

@@ -33,7 +33,7 @@ func isUnprocessed(err error) bool {
 // them, and their text may change in any Go release, so each one is provoked once on an in-memory connection. If
 // net/http stops returning identical values, such requests fail, but none is sent twice.
 var unprocessedErrors = sync.OnceValue(func() []error {
-	used, err := dialGoingAway()
+	used, err := newFakeGoAwayConn()
 	if err != nil {
 		return nil
 	}
@@ -42,7 +42,7 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	used.Close()
 	closedAfterUse := used.provokeError()
 
-	unused, err := dialGoingAway()
+	unused, err := newFakeGoAwayConn()
 	if err != nil {
 		return nil
 	}
@@ -53,22 +53,22 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	return []error{excludedByGoAway, closedAfterUse, closedBeforeUse}
 })
 
-// goingAwayConn is an in-memory connection whose server answers a request with a GOAWAY that excludes it.
-type goingAwayConn struct {
+// fakeGoAwayConn is an in-memory connection whose server answers a request with a GOAWAY that excludes it.
+type fakeGoAwayConn struct {
 	*http.ClientConn
 	server net.Conn
 }
 
-func dialGoingAway() (goingAwayConn, error) {
+func newFakeGoAwayConn() (fakeGoAwayConn, error) {
 	client, server := net.Pipe()
 	go io.Copy(io.Discard, server) // ends when the client closes
 
 	conn, err := newHTTP2Conn(client, 0)
-	return goingAwayConn{ClientConn: conn, server: server}, err
+	return fakeGoAwayConn{ClientConn: conn, server: server}, err
 }
 
 // provokeError sends a request, and returns its error.
-func (c goingAwayConn) provokeError() error {
+func (c fakeGoAwayConn) provokeError() error {
 	goAway := func() {
 		frames := http2.NewFramer(c.server, nil)
 		_ = frames.WriteSettings() // a pipe fails only if the client has closed it

@@ -14,11 +14,11 @@ type writeWatchdog struct {
 	activeWriters *atomic.Int32 // streams of the same connection that are currently in a write
 	resetStream   func()
 
-	mu       sync.Mutex
-	timer    *time.Timer
-	writing  bool
-	extended bool // the timeout of the current write was already extended
-	expired  bool
+	mu              sync.Mutex
+	timer           *time.Timer
+	writing         bool
+	timeoutExtended bool // the timeout of the current write was already extended
+	timedOut        bool
 }
 
 // beginWrite starts the timer before a write.
@@ -31,7 +31,7 @@ func (s *writeWatchdog) beginWrite() {
 	defer s.mu.Unlock()
 	s.activeWriters.Add(1)
 	s.writing = true
-	s.extended = false
+	s.timeoutExtended = false
 	if s.timer == nil {
 		s.timer = time.AfterFunc(s.timeout, s.onTimeout)
 	} else {
@@ -52,8 +52,8 @@ func (s *writeWatchdog) endWrite() {
 	s.timer.Stop()
 }
 
-// hasReset reports whether a write has timed out. It must not be called during a write.
-func (s *writeWatchdog) hasReset() bool { return s != nil && s.expired }
+// hasTimedOut reports whether a write has timed out. It must not be called during a write.
+func (s *writeWatchdog) hasTimedOut() bool { return s != nil && s.timedOut }
 
 // onTimeout resets the stream, unless the write has finished. It first extends the timeout once if other streams are
 // writing too.
@@ -65,11 +65,11 @@ func (s *writeWatchdog) onTimeout() {
 	switch {
 	case !s.writing:
 		// The write finished just as the timer fired.
-	case others > 0 && !s.extended: // streams take turns, and a slow client may have asked for many at once
-		s.extended = true
+	case others > 0 && !s.timeoutExtended: // streams take turns, and a slow client may have asked for many at once
+		s.timeoutExtended = true
 		s.timer.Reset(time.Duration(others) * s.timeout)
 	default:
-		s.expired = true
+		s.timedOut = true
 		s.resetStream()
 	}
 }

@@ -19,7 +19,7 @@ const KindIngress = "Ingress"
 // metricDescs holds the metric descriptors for either Ingresses or routes. Requests that match no rule have empty
 // labels.
 type metricDescs struct {
-	requests, responses, duration, received, sent, retries, active, malformed *prometheus.Desc
+	requests, responses, duration, bytesReceived, bytesSent, retries, activeRequests, malformedRequests *prometheus.Desc
 }
 
 var (
@@ -45,27 +45,27 @@ func newMetricDescs(labels []string, retriesHelp, requests, responses, duration,
 			append([]string{"code"}, labels...), nil),
 		duration: prometheus.NewDesc(duration, "Time from a request to the end of its response, WebSockets included.",
 			labels, nil),
-		received: prometheus.NewDesc(received, "Bytes in bodies of requests, without WebSockets.", labels, nil),
-		sent:     prometheus.NewDesc(sent, "Bytes in bodies of responses, without WebSockets.", labels, nil),
-		retries:  prometheus.NewDesc(retries, retriesHelp, labels, nil),
-		active:   prometheus.NewDesc(active, "Requests under way, WebSockets included.", nil, nil),
-		malformed: prometheus.NewDesc(malformed, "Requests that the HTTP engine has refused as malformed.",
+		bytesReceived:  prometheus.NewDesc(received, "Bytes in bodies of requests, without WebSockets.", labels, nil),
+		bytesSent:      prometheus.NewDesc(sent, "Bytes in bodies of responses, without WebSockets.", labels, nil),
+		retries:        prometheus.NewDesc(retries, retriesHelp, labels, nil),
+		activeRequests: prometheus.NewDesc(active, "Requests under way, WebSockets included.", nil, nil),
+		malformedRequests: prometheus.NewDesc(malformed, "Requests that the HTTP engine has refused as malformed.",
 			[]string{"reason"}, nil),
 	}
 }
 
 // Metrics holds the series of every Ingress and route that has received requests. It implements prometheus.Collector.
 type Metrics struct {
-	Classes   ClassRegistry // collected separately
-	exists    func(model.ObjectRef) bool
-	ingresses seriesGroup[model.IngressName]
-	routes    seriesGroup[model.ObjectRef]
+	Classes      ClassRegistry // collected separately
+	sourceExists func(model.ObjectRef) bool
+	ingresses    seriesGroup[model.IngressName]
+	routes       seriesGroup[model.ObjectRef]
 }
 
 // NewMetrics returns Metrics that keep series only for the Ingresses and routes that exist.
 func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
-	m := &Metrics{exists: exists}
-	m.Classes.exists = exists
+	m := &Metrics{sourceExists: exists}
+	m.Classes.sourceExists = exists
 	m.ingresses.bySource = map[model.IngressName]*series{}
 	m.routes.bySource = map[model.ObjectRef]*series{}
 	return m
@@ -73,20 +73,20 @@ func NewMetrics(exists func(model.ObjectRef) bool) *Metrics {
 
 // seriesGroup holds the series of either all Ingresses or all routes.
 type seriesGroup[K comparable] struct {
-	active     atomic.Int64
-	rejections message.RejectionCounter
-	mu         sync.RWMutex
-	bySource   map[K]*series
+	activeRequests atomic.Int64
+	rejections     message.RejectionCounter
+	mu             sync.RWMutex
+	bySource       map[K]*series
 }
 
 // series holds the counters of one Ingress or route. They are atomic rather than locked, because every request updates
 // them.
 type series struct {
-	statuses                [6]atomic.Uint64 // indexed by the first digit of the status
-	codes                   codeCounts
-	durations               [len(durationBounds) + 1]atomic.Uint64
-	nanoseconds             atomic.Int64
-	received, sent, retries atomic.Uint64
+	byStatusClass                     [6]atomic.Uint64 // indexed by the first digit of the status
+	byStatusCode                      codeCounts
+	durationBuckets                   [len(durationBounds) + 1]atomic.Uint64
+	durationSumNanos                  atomic.Int64
+	bytesReceived, bytesSent, retries atomic.Uint64
 }
 
 // durationBounds are the upper bounds of prometheus.DefBuckets, in seconds.
@@ -122,9 +122,9 @@ func (g *seriesGroup[K]) forget(key K) {
 }
 
 func (g *seriesGroup[K]) collect(out chan<- prometheus.Metric, d *metricDescs, labels func(K) []string) {
-	out <- prometheus.MustNewConstMetric(d.active, prometheus.GaugeValue, float64(g.active.Load()))
+	out <- prometheus.MustNewConstMetric(d.activeRequests, prometheus.GaugeValue, float64(g.activeRequests.Load()))
 	for reason, n := range g.rejections.All() {
-		out <- prometheus.MustNewConstMetric(d.malformed, prometheus.CounterValue, float64(n), reason)
+		out <- prometheus.MustNewConstMetric(d.malformedRequests, prometheus.CounterValue, float64(n), reason)
 	}
 
 	g.mu.RLock()
@@ -147,9 +147,9 @@ func (m *Metrics) Forget(source model.ObjectRef) {
 // BeginRequest counts a request as active. gateway is true for a Gateway port, and false for an Ingress port.
 func (m *Metrics) BeginRequest(gateway bool) {
 	if gateway {
-		m.routes.active.Add(1)
+		m.routes.activeRequests.Add(1)
 	} else {
-		m.ingresses.active.Add(1)
+		m.ingresses.activeRequests.Add(1)
 	}
 }
 
@@ -162,33 +162,35 @@ func (m *Metrics) Rejections(gateway bool) *message.RejectionCounter {
 }
 
 // ActiveRequests returns the number of requests that have begun and not ended.
-func (m *Metrics) ActiveRequests() int64 { return m.ingresses.active.Load() + m.routes.active.Load() }
+func (m *Metrics) ActiveRequests() int64 {
+	return m.ingresses.activeRequests.Load() + m.routes.activeRequests.Load()
+}
 
 // EndRequest counts a request that has ended.
 func (m *Metrics) EndRequest(r *Request) {
 	if r.Gateway.Name != "" {
-		m.routes.seriesFor(r.Source, &r.Source, m.exists).observe(r)
-		m.routes.active.Add(-1)
+		m.routes.seriesFor(r.Source, &r.Source, m.sourceExists).observe(r)
+		m.routes.activeRequests.Add(-1)
 	} else {
-		m.ingresses.seriesFor(r.Source.ObjectName, &r.Source, m.exists).observe(r)
-		m.ingresses.active.Add(-1)
+		m.ingresses.seriesFor(r.Source.ObjectName, &r.Source, m.sourceExists).observe(r)
+		m.ingresses.activeRequests.Add(-1)
 	}
 }
 
 func (s *series) observe(r *Request) {
-	s.statuses[min(r.Status/100, len(s.statuses)-1)].Add(1)
-	s.codes.inc(r.Status)
+	s.byStatusClass[min(r.Status/100, len(s.byStatusClass)-1)].Add(1)
+	s.byStatusCode.inc(r.Status)
 
 	bucket := 0
 	seconds := r.Duration.Seconds()
 	for bucket < len(durationBounds) && seconds > durationBounds[bucket] {
 		bucket++
 	}
-	s.durations[bucket].Add(1)
+	s.durationBuckets[bucket].Add(1)
 
-	s.nanoseconds.Add(int64(r.Duration))
-	s.received.Add(uint64(r.BytesReceived))
-	s.sent.Add(uint64(r.BytesSent))
+	s.durationSumNanos.Add(int64(r.Duration))
+	s.bytesReceived.Add(uint64(r.BytesReceived))
+	s.bytesSent.Add(uint64(r.BytesSent))
 	s.retries.Add(uint64(r.Retries))
 }
 
@@ -196,7 +198,7 @@ func (s *series) observe(r *Request) {
 func (m *Metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*metricDescs{ingressDescs, routeDescs} {
 		descs := []*prometheus.Desc{
-			d.requests, d.responses, d.duration, d.received, d.sent, d.retries, d.active, d.malformed,
+			d.requests, d.responses, d.duration, d.bytesReceived, d.bytesSent, d.retries, d.activeRequests, d.malformedRequests,
 		}
 		for _, desc := range descs {
 			out <- desc
@@ -215,9 +217,9 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 
 // collect sends the metrics of one Ingress or route: requests by status class and by code, durations and totals.
 func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []string) {
-	for class := range s.statuses {
+	for class := range s.byStatusClass {
 		// Export 2xx to 5xx even at zero, because Prometheus's rate() misses the request that creates a series.
-		if n := s.statuses[class].Load(); n > 0 || class >= 2 {
+		if n := s.byStatusClass[class].Load(); n > 0 || class >= 2 {
 			status := strconv.Itoa(class) + "xx"
 			if class == 0 {
 				status = "0"
@@ -227,24 +229,24 @@ func (s *series) collect(out chan<- prometheus.Metric, d *metricDescs, labels []
 		}
 	}
 
-	s.codes.collect(out, d.responses, labels)
+	s.byStatusCode.collect(out, d.responses, labels)
 
 	// Prometheus buckets are cumulative. The last counter has no upper bound, and adds only to the total.
 	var count uint64
 	buckets := map[float64]uint64{}
-	for i := range s.durations {
-		count += s.durations[i].Load()
+	for i := range s.durationBuckets {
+		count += s.durationBuckets[i].Load()
 		if i < len(durationBounds) {
 			buckets[durationBounds[i]] = count
 		}
 	}
-	totalSeconds := time.Duration(s.nanoseconds.Load()).Seconds()
+	totalSeconds := time.Duration(s.durationSumNanos.Load()).Seconds()
 	out <- prometheus.MustNewConstHistogram(d.duration, count, totalSeconds, buckets, labels...)
 
 	counters := map[*prometheus.Desc]*atomic.Uint64{
-		d.received: &s.received,
-		d.sent:     &s.sent,
-		d.retries:  &s.retries,
+		d.bytesReceived: &s.bytesReceived,
+		d.bytesSent:     &s.bytesSent,
+		d.retries:       &s.retries,
 	}
 	for desc, n := range counters {
 		out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n.Load()), labels...)

@@ -51,56 +51,56 @@ var nginxHistograms = [...]struct {
 	{
 		name:   "request_duration_seconds",
 		help:   "Time from a request to the end of its response.",
-		bounds: timeBounds,
+		bounds: timeBuckets,
 		value:  func(s *Sample) float64 { return s.Duration.Seconds() },
 	},
 	{
 		name:   "connect_duration_seconds",
 		help:   "Time until the backend was connected; 0 on a connection that was kept.",
-		bounds: timeBounds,
+		bounds: timeBuckets,
 		value:  func(s *Sample) float64 { return s.ConnectDuration.Seconds() },
 	},
 	{
 		name:   "header_duration_seconds",
 		help:   "Time until the backend had sent the header of its response.",
-		bounds: timeBounds,
+		bounds: timeBuckets,
 		value:  func(s *Sample) float64 { return s.HeaderDuration.Seconds() },
 	},
 	{
 		name:   "response_duration_seconds",
 		help:   "Time until the backend had sent its whole response.",
-		bounds: timeBounds,
+		bounds: timeBuckets,
 		value:  func(s *Sample) float64 { return s.ResponseDuration.Seconds() },
 	},
 	{
 		name:   "request_size",
 		help:   "Bytes of a request, with its header.",
-		bounds: lengthBounds,
+		bounds: lengthBuckets,
 		value:  func(s *Sample) float64 { return float64(s.BytesReceived) },
 	},
 	{
 		name:   "response_size",
 		help:   "Bytes of a response, with its header.",
-		bounds: lengthBounds,
+		bounds: lengthBuckets,
 		value:  func(s *Sample) float64 { return float64(s.BytesSent) },
 	},
 	{
 		name:   "bytes_sent",
 		help:   "The same as response_size, with other buckets.",
-		bounds: sizeBounds,
+		bounds: bytesSentBuckets,
 		value:  func(s *Sample) float64 { return float64(s.BytesSent) },
 	},
 }
 
-func timeBounds(options *model.ControllerMetrics) []float64 {
+func timeBuckets(options *model.ControllerMetrics) []float64 {
 	return bucketsOrDefault(options.TimeBuckets, prometheus.DefBuckets)
 }
 
-func lengthBounds(options *model.ControllerMetrics) []float64 {
+func lengthBuckets(options *model.ControllerMetrics) []float64 {
 	return bucketsOrDefault(options.LengthBuckets, prometheus.LinearBuckets(10, 10, 10))
 }
 
-func sizeBounds(options *model.ControllerMetrics) []float64 {
+func bytesSentBuckets(options *model.ControllerMetrics) []float64 {
 	return bucketsOrDefault(options.SizeBuckets, prometheus.ExponentialBuckets(10, 10, 7))
 }
 
@@ -113,15 +113,15 @@ func bucketsOrDefault(configured, defaults []float64) []float64 {
 
 // ClassRegistry holds the metrics of each IngressClass that exports ingress-nginx's metric names.
 type ClassRegistry struct {
-	exists func(model.ObjectRef) bool
-	byName sync.Map // class name to *ClassMetrics
+	sourceExists func(model.ObjectRef) bool
+	byName       sync.Map // class name to *ClassMetrics
 }
 
 // Get returns the metrics of a class, creating them on first use. Their options come from flags, and so never change.
 func (r *ClassRegistry) Get(cfg *model.ProxyConfig) *ClassMetrics {
 	c, known := r.byName.Load(cfg.Class)
 	if !known {
-		c, _ = r.byName.LoadOrStore(cfg.Class, newClassMetrics(cfg.Flags.Metrics, r.exists))
+		c, _ = r.byName.LoadOrStore(cfg.Class, newClassMetrics(cfg.Flags.Metrics, r.sourceExists))
 	}
 	return c.(*ClassMetrics)
 }
@@ -138,10 +138,10 @@ type ClassMetrics struct {
 	Requests         atomic.Uint64 // includes requests for hosts that have no series
 
 	options        model.ControllerMetrics
-	exists         func(model.ObjectRef) bool
+	sourceExists   func(model.ObjectRef) bool
 	requestsDesc   *prometheus.Desc // nil if the metric is excluded, as are the entries of histogramDescs
 	histogramDescs [len(nginxHistograms)]*prometheus.Desc
-	bounds         [len(nginxHistograms)][]float64
+	bucketBounds   [len(nginxHistograms)][]float64
 
 	mu        sync.RWMutex
 	ingresses map[model.IngressName]*ingressSeries
@@ -165,7 +165,7 @@ type requestCounts struct {
 }
 
 func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRef) bool) *ClassMetrics {
-	c := &ClassMetrics{options: options, exists: exists, ingresses: map[model.IngressName]*ingressSeries{}}
+	c := &ClassMetrics{options: options, sourceExists: exists, ingresses: map[model.IngressName]*ingressSeries{}}
 	labels := []string{"namespace", "ingress", "status", "method", "path", "service", "canary"}
 	if !options.NoHosts {
 		labels = append(labels, "host")
@@ -182,7 +182,7 @@ func newClassMetrics(options model.ControllerMetrics, exists func(model.ObjectRe
 	for n, h := range nginxHistograms {
 		c.histogramDescs[n] = describe(h.name, h.help)
 		if c.histogramDescs[n] != nil {
-			c.bounds[n] = h.bounds(&options)
+			c.bucketBounds[n] = h.bounds(&options)
 		}
 	}
 	return c
@@ -224,7 +224,7 @@ func (c *ClassMetrics) Observe(s *Sample) {
 	// Record the sample in each histogram. A negative value means that it is unknown.
 	for n := range nginxHistograms {
 		if value := nginxHistograms[n].value(s); value >= 0 {
-			bucket, _ := slices.BinarySearch(c.bounds[n], value)
+			bucket, _ := slices.BinarySearch(c.bucketBounds[n], value)
 			counts.buckets[n][bucket]++
 			counts.sums[n] += value
 		}
@@ -247,7 +247,7 @@ func (c *ClassMetrics) seriesForIngress(source model.ObjectRef) *ingressSeries {
 	ingress = c.ingresses[source.ObjectName]
 	if ingress == nil {
 		ingress = &ingressSeries{byLabels: map[labelSet]*requestCounts{}}
-		if source.Name == "" || c.exists(source) { // a request can outlive its source
+		if source.Name == "" || c.sourceExists(source) { // a request can outlive its source
 			c.ingresses[source.ObjectName] = ingress
 		}
 	}
@@ -267,7 +267,7 @@ func (c *ClassMetrics) countsForLabels(ingress *ingressSeries, key labelSet) *re
 	if counts == nil {
 		counts = new(requestCounts)
 		for n := range counts.buckets {
-			counts.buckets[n] = make([]uint64, len(c.bounds[n])+1)
+			counts.buckets[n] = make([]uint64, len(c.bucketBounds[n])+1)
 		}
 		// These strings point into the request's buffer, so copy them before storing them.
 		key.method = strings.Clone(key.method)
@@ -336,8 +336,8 @@ func (c *ClassMetrics) collectLabelSet(
 		buckets := map[float64]uint64{}
 		for i, count := range counts.buckets[n] {
 			total += count
-			if i < len(c.bounds[n]) {
-				buckets[c.bounds[n][i]] = total
+			if i < len(c.bucketBounds[n]) {
+				buckets[c.bucketBounds[n][i]] = total
 			}
 		}
 		if desc != nil && total > 0 {

@@ -97,7 +97,7 @@ func (b *Body) storeTail() bool {
 // moveTailToMemory keeps the tail block in memory and starts a new one. It fails if the body already uses a file, or if
 // the memory budget is exhausted.
 func (b *Body) moveTailToMemory() bool {
-	if b.fileBytes > 0 || !b.store.memory.acquire(b.client, blockSize) {
+	if b.fileBytes > 0 || !b.store.memoryBudget.acquire(b.client, blockSize) {
 		return false
 	}
 	b.memoryBlocks = append(b.memoryBlocks, b.tail)
@@ -121,21 +121,21 @@ func (b *Body) moveTailToFile() bool {
 // reserveDisk reserves more disk space for the body, creating its file if needed, and reports whether that succeeded.
 func (b *Body) reserveDisk() bool {
 	s := b.store
-	if b.createFileFailed || !s.disk.acquire(b.client, diskReservationBytes) {
+	if b.createFileFailed || !s.diskBudget.acquire(b.client, diskReservationBytes) {
 		return false
 	}
 
 	// Create the file on first use, unless the client has too many files open.
-	if b.file == nil && s.files.acquire(b.client, 1) {
+	if b.file == nil && s.fileBudget.acquire(b.client, 1) {
 		b.file = s.createFile()
 		if b.file == nil {
-			s.files.release(b.client, 1)
+			s.fileBudget.release(b.client, 1)
 			b.createFileFailed = true
 		}
 	}
 
 	if b.file == nil || !s.hasFreeSpace(b.file) {
-		s.disk.release(b.client, diskReservationBytes)
+		s.diskBudget.release(b.client, diskReservationBytes)
 		return false
 	}
 
@@ -165,11 +165,11 @@ func (b *Body) Close() {
 	}
 	if b.file != nil {
 		b.file.Close()
-		b.store.files.release(b.client, 1)
+		b.store.fileBudget.release(b.client, 1)
 	}
 
-	b.store.disk.release(b.client, b.reservedDiskBytes)
-	b.store.memory.release(b.client, int64(len(b.memoryBlocks))*blockSize)
+	b.store.diskBudget.release(b.client, b.reservedDiskBytes)
+	b.store.memoryBudget.release(b.client, int64(len(b.memoryBlocks))*blockSize)
 	for _, used := range append(b.memoryBlocks, b.tail) {
 		blockPool.Put(used)
 	}

@@ -74,9 +74,9 @@ func TestABodyHasAllThatWasRead(t *testing.T) {
 			}
 			b.Close()
 			b.Close()
-			if s.memory.free != s.limits.Memory || s.disk.free != s.limits.Disk ||
-				len(s.memory.heldByClient)+len(s.disk.heldByClient) > 0 {
-				t.Errorf("after Close, the memory has %v and the disk %v", s.memory.heldByClient, s.disk.heldByClient)
+			if s.memoryBudget.free != s.limits.Memory || s.diskBudget.free != s.limits.Disk ||
+				len(s.memoryBudget.heldByClient)+len(s.diskBudget.heldByClient) > 0 {
+				t.Errorf("after Close, the memory has %v and the disk %v", s.memoryBudget.heldByClient, s.diskBudget.heldByClient)
 			}
 			if content.Stream != nil {
 				if n, err := content.Open().Read(make([]byte, 1)); n > 0 || !errors.Is(err, os.ErrClosed) {

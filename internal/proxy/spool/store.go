@@ -25,9 +25,9 @@ type Limits struct {
 
 // Store manages the memory and disk space for all buffered request bodies of a process.
 type Store struct {
-	dir                 string
-	limits              Limits
-	memory, disk, files budget
+	dir                                  string
+	limits                               Limits
+	memoryBudget, diskBudget, fileBudget budget
 
 	log        *slog.Logger
 	warnNoFile sync.Once
@@ -42,13 +42,13 @@ func New(dir string, limits Limits, log *slog.Logger) *Store {
 	limits.Files = cmp.Or(limits.Files, 1024)
 
 	return &Store{
-		dir:      dir,
-		limits:   limits,
-		memory:   budget{free: limits.Memory},
-		disk:     budget{free: limits.Disk},
-		log:      log,
-		files:    budget{free: int64(limits.Files)},
-		warnFull: rate.Sometimes{Interval: time.Hour},
+		dir:          dir,
+		limits:       limits,
+		memoryBudget: budget{free: limits.Memory},
+		diskBudget:   budget{free: limits.Disk},
+		log:          log,
+		fileBudget:   budget{free: int64(limits.Files)},
+		warnFull:     rate.Sometimes{Interval: time.Hour},
 	}
 }
 

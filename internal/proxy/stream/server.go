@@ -69,16 +69,16 @@ type Server struct {
 // portKey identifies the sockets of a port. It includes the class, so that a port that moves to another class gets new
 // sockets. Clients that were queued for the old class then never reach the new one.
 type portKey struct {
-	class, name string
-	target      uint16
+	class, streamName string
+	targetPort        uint16
 }
 
 type port struct {
 	portKey
-	stream     atomic.Pointer[route.Stream]
-	roundRobin atomic.Uint32 // counter for choosing the next backend
-	sockets    []io.Closer   // nil while the port could not be opened
-	problem    string
+	stream      atomic.Pointer[route.Stream]
+	nextBackend atomic.Uint32 // counter for choosing the next backend
+	sockets     []io.Closer   // nil while the port could not be opened
+	problem     string
 }
 
 // New returns a Server without ports.
@@ -86,7 +86,7 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg:          cfg,
 		listenFailed: wake.New(),
-		sessions:     sessionTable{maxCount: min(maxSessions, cfg.Budget.SpareFiles)},
+		sessions:     sessionTable{maxSessions: min(maxSessions, cfg.Budget.SpareFiles)},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -105,7 +105,7 @@ func (s *Server) Apply(plan *route.Plan) {
 	// Move the ports that are still wanted from s.ports to next. Those left in s.ports are then closed.
 	next := map[portKey]*port{}
 	for _, stream := range streams {
-		key := portKey{class: stream.Class.Class, name: stream.Name(), target: s.cfg.TargetPort(stream)}
+		key := portKey{class: stream.Class.Class, streamName: stream.Name(), targetPort: s.cfg.TargetPort(stream)}
 		p := s.ports[key]
 		delete(s.ports, key)
 		if p == nil {
@@ -144,7 +144,7 @@ func (s *Server) openPorts() {
 		problem := ""
 		if err := s.openPort(p); err != nil {
 			p.close()
-			problem = fmt.Sprintf("port %s of class %s is not served: %v", p.name, p.class, err)
+			problem = fmt.Sprintf("port %s of class %s is not served: %v", p.streamName, p.class, err)
 			s.listenFailed.Notify()
 		}
 
@@ -163,13 +163,13 @@ func (s *Server) openPorts() {
 
 // openPort listens on the port at each configured address.
 func (s *Server) openPort(p *port) error {
-	if p.target == 0 {
+	if p.targetPort == 0 {
 		return errors.New("the nodes have no ports left for this class; give it Ingress pods")
 	}
 
 	for _, a := range s.cfg.Addrs {
-		addr := netip.AddrPortFrom(a, p.target).String()
-		name := fmt.Sprintf("ingress/%s/%s/%s/%s", s.cfg.Netns, p.class, p.name, addr)
+		addr := netip.AddrPortFrom(a, p.targetPort).String()
+		name := fmt.Sprintf("ingress/%s/%s/%s/%s", s.cfg.Netns, p.class, p.streamName, addr)
 		listen := s.listenTCP
 		if p.stream.Load().Protocol == model.UDP {
 			listen = s.listenUDP
@@ -271,7 +271,7 @@ func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
 	settings := &stream.Class.StreamSettings
 	start := time.Now()
 	// Each connection starts at the next backend. A MaxAttempts of 0 never matches below, so all backends are tried.
-	first := p.roundRobin.Add(1)
+	first := p.nextBackend.Add(1)
 	err = errNoBackend
 	for attempt := range addrs {
 		if attempt > 0 {
@@ -294,7 +294,7 @@ func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
 }
 
 func (s *Server) logForwardError(p *port, client netip.AddrPort, err error) {
-	s.cfg.Log.Debug("ingress: stream not forwarded", "class", p.class, "port", p.name, "client", client, "error", err)
+	s.cfg.Log.Debug("ingress: stream not forwarded", "class", p.class, "port", p.streamName, "client", client, "error", err)
 }
 
 // normalizeAddr unmaps an IPv4-mapped address and removes any IPv6 zone.

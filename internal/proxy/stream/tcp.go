@@ -73,7 +73,7 @@ func (s *Server) forwardTCP(p *port, client net.Conn, peer netip.AddrPort) error
 	}
 
 	// Charge the connection to the shared budget. It needs no extra memory.
-	holder := connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace, Host: p.name}
+	holder := connlimit.Holder{Client: peer.Addr(), Namespace: stream.Service.Namespace, Host: p.streamName}
 	claim, ok := s.cfg.Budget.Acquire(holder, 0)
 	if !ok {
 		return connlimit.ErrBudgetExhausted

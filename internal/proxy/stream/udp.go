@@ -51,11 +51,11 @@ type session struct {
 
 // sessionTable limits the total number of UDP sessions across all sockets.
 type sessionTable struct {
-	mu         sync.Mutex
-	maxCount   int
-	count      int
-	sockets    []*udpSocket
-	bufferPool sync.Pool // shared, so that an idle session holds no buffer
+	mu          sync.Mutex
+	maxSessions int
+	count       int
+	sockets     []*udpSocket
+	bufferPool  sync.Pool // shared, so that an idle session holds no buffer
 }
 
 func (s *Server) listenUDP(p *port, name, addr string) (io.Closer, error) {
@@ -173,7 +173,7 @@ func (u *udpSocket) addSession(s *session) bool {
 	if u.closed {
 		return false
 	}
-	if table.count >= table.maxCount {
+	if table.count >= table.maxSessions {
 		fullest := slices.MaxFunc(table.sockets, func(a, b *udpSocket) int { return a.lru.Len() - b.lru.Len() })
 		fullest.endSessionLocked(fullest.lru.Back().Value.(*session))
 	}

@@ -147,7 +147,7 @@ func TestASessionKeepsItsBackendUntilThatIsGone(t *testing.T) {
 
 func TestAFloodTakesNoSessionOfAnotherPort(t *testing.T) {
 	w := startUDP(t, model.StreamSettings{IdleTimeout: time.Hour, Responses: 100})
-	w.sessions.maxCount = 5
+	w.sessions.maxSessions = 5
 	w.serve("a", 1)
 	quiet := w.dial("127.0.0.2", 54)
 	_, before := w.ask(quiet, "1")

@@ -28,10 +28,10 @@ type CacheKey struct {
 
 // FetchCache is an LRU cache of response statuses and headers, limited to maxCacheSize. The zero value is ready to use.
 type FetchCache struct {
-	mu    sync.Mutex
-	byKey map[CacheKey]*list.Element
-	lru   list.List // holds *cacheEntry, most recently used first
-	size  int
+	mu        sync.Mutex
+	byKey     map[CacheKey]*list.Element
+	lru       list.List // holds *cacheEntry, most recently used first
+	sizeBytes int
 }
 
 type cacheEntry struct {
@@ -41,7 +41,7 @@ type cacheEntry struct {
 	varyHash   [sha256.Size]byte
 	expiresAt  time.Time
 	lastUsedAt time.Time
-	size       int
+	sizeBytes  int
 }
 
 // Fetch returns the cached response for key, or else calls Pool.Fetch and caches the result. The body is always
@@ -96,10 +96,10 @@ func (c *FetchCache) put(key CacheKey, reqHeader message.Header, status int, res
 		varyHash:   hashVaryHeaders(reqHeader, resHeader),
 		expiresAt:  now.Add(ttl),
 		lastUsedAt: now,
-		size:       entryOverhead,
+		sizeBytes:  entryOverhead,
 	}
 	for _, field := range resHeader {
-		entry.size += len(field.Name) + len(field.Value) + fieldOverhead
+		entry.sizeBytes += len(field.Name) + len(field.Value) + fieldOverhead
 	}
 
 	c.mu.Lock()
@@ -112,16 +112,16 @@ func (c *FetchCache) put(key CacheKey, reqHeader message.Header, status int, res
 		c.removeLocked(old)
 	}
 	c.byKey[key] = c.lru.PushFront(entry)
-	c.size += entry.size
+	c.sizeBytes += entry.sizeBytes
 
-	for c.size > maxCacheSize {
+	for c.sizeBytes > maxCacheSize {
 		c.removeLocked(c.lru.Back())
 	}
 }
 
 func (c *FetchCache) removeLocked(elem *list.Element) {
 	entry := c.lru.Remove(elem).(*cacheEntry)
-	c.size -= entry.size
+	c.sizeBytes -= entry.sizeBytes
 	delete(c.byKey, entry.key)
 }
 

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	defaultMaxTries = 3
-	avoidInterval   = 5 * time.Second // how long a backend is avoided after a failed dial
+	defaultMaxAttempts    = 3
+	avoidAfterDialFailure = 5 * time.Second // how long a backend is avoided after a failed dial
 )
 
 // ErrNoBackend is returned when a pool has no backend for a request.
@@ -32,7 +32,7 @@ type Call struct {
 	Trace      *Trace           // records the attempts; may be nil
 
 	privateEndpoint *Endpoint     // the client's private copy of Endpoint for NTLM; usually nil
-	timer           *attemptTimer // limits the latest attempt; nil if it has no timeout
+	attemptTimer    *attemptTimer // limits the latest attempt; nil if it has no timeout
 }
 
 // RoundTrip sends a request to one of the pool's backends. By default it retries on another backend only if that is
@@ -66,9 +66,9 @@ func (c *Call) Connect(ctx context.Context, p *Pool, opts StreamOptions) (conn n
 
 // End stops the attempt timer and releases the endpoint, so that the request no longer counts as in flight.
 func (c *Call) End() {
-	if c.timer != nil {
-		c.timer.release()
-		c.timer = nil
+	if c.attemptTimer != nil {
+		c.attemptTimer.release()
+		c.attemptTimer = nil
 	}
 	if c.privateEndpoint != nil {
 		c.privateEndpoint.endRequest()
@@ -86,21 +86,21 @@ func (c *Call) tryBackends(p *Pool, attempt func(*Endpoint) (retry bool, err err
 	if p == nil {
 		return ErrNoBackend
 	}
-	c.loginEndpoint = p.dialer.logins.sharedEndpoint(c.Downstream, p)
-	return c.tryRemaining(nil, p, attempt)
+	c.loginEndpoint = p.dialer.ntlmLogins.findLoginEndpoint(c.Downstream, p)
+	return c.tryRemainingBackends(nil, p, attempt)
 }
 
 func (c *Call) maxAttempts() int {
 	if c.Retry != nil {
 		return 1 + c.Retry.Attempts
 	}
-	return cmp.Or(c.MaxAttempts, defaultMaxTries)
+	return cmp.Or(c.MaxAttempts, defaultMaxAttempts)
 }
 
-// tryRemaining is the retry loop of tryBackends. tried lists the endpoints that have already failed. It returns the
+// tryRemainingBackends is the retry loop of tryBackends. tried lists the endpoints that have already failed. It returns the
 // error of the last attempt, or ErrNoBackend if there was none.
-func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (retry bool, err error)) error {
-	if err := p.refreshExternal(); err != nil {
+func (c *Call) tryRemainingBackends(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (retry bool, err error)) error {
+	if err := p.refreshExternalName(); err != nil {
 		return err
 	}
 
@@ -113,10 +113,10 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 
 		// A pool is closed if its route was edited after the request had matched it. It then has no endpoints, so
 		// continue in a temporary pool with the backends that it had last.
-		finalPlan := p.finalPlan.Load()
+		finalPlan := p.planBeforeClose.Load()
 		if e == nil && finalPlan != nil && (len(tried) == 0 || c.Retry != nil) {
 			tempPool := p.copyWithPlan(finalPlan)
-			err = c.tryRemaining(tried, tempPool, attempt)
+			err = c.tryRemainingBackends(tried, tempPool, attempt)
 			tempPool.applyPlan(nil) // close it; a request in flight still finishes
 			return err
 		}
@@ -146,7 +146,7 @@ func (c *Call) tryRemaining(tried []*Endpoint, p *Pool, attempt func(*Endpoint) 
 		// Retry elsewhere. After a failed dial, other requests also avoid this endpoint for a while.
 		tried = append(tried, e)
 		if isDialError(err) {
-			e.avoidUntil.Store(time.Now().Add(avoidInterval).UnixNano())
+			e.avoidUntil.Store(time.Now().Add(avoidAfterDialFailure).UnixNano())
 		}
 	}
 	return err

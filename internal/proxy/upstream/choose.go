@@ -111,7 +111,7 @@ func betterEndpoint(a, b *Endpoint, now func() time.Time) *Endpoint {
 	return a
 }
 
-// isAvoided reports whether a dial to the endpoint has failed within the last avoidInterval.
+// isAvoided reports whether a dial to the endpoint has failed within the last avoidAfterDialFailure.
 func (e *Endpoint) isAvoided(now func() time.Time) bool {
 	until := e.avoidUntil.Load()
 	return until != 0 && now().UnixNano() < until

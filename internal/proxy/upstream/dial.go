@@ -39,8 +39,8 @@ type Dialer struct {
 
 	Conns BackendConns
 
-	dnsCache lookupCache
-	logins   loginTable
+	dnsCache   dnsCache
+	ntlmLogins ntlmLoginTable
 }
 
 // destination is the address of a backend, and the Service that it belongs to, if any.
@@ -61,27 +61,27 @@ func (d *Dialer) newTransport(to destination, u model.Upstream) message.Transpor
 	if u.Protocol.UsesTLS() {
 		fallback.Protocol = model.HTTPS
 	}
-	return upgradeTransport{
+	return http2WithUpgradeFallback{
 		http2: d.newClient(to, u, newTLSConfig(u, "h2")),
 		http1: d.newTransport(to, fallback),
 	}
 }
 
-// upgradeTransport sends requests over HTTP/2, except for upgrades such as WebSockets, which need HTTP/1.1. Most
+// http2WithUpgradeFallback sends requests over HTTP/2, except for upgrades such as WebSockets, which need HTTP/1.1. Most
 // servers support both versions.
-type upgradeTransport struct {
+type http2WithUpgradeFallback struct {
 	http2 message.Transport
 	http1 message.Transport
 }
 
-func (t upgradeTransport) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
+func (t http2WithUpgradeFallback) RoundTrip(ctx context.Context, req *message.Request, res *message.Response) error {
 	if req.Upgrade != "" {
 		return t.http1.RoundTrip(ctx, req, res)
 	}
 	return t.http2.RoundTrip(ctx, req, res)
 }
 
-func (t upgradeTransport) CloseIdle() {
+func (t http2WithUpgradeFallback) CloseIdle() {
 	t.http2.CloseIdle()
 	t.http1.CloseIdle()
 }
@@ -131,7 +131,7 @@ func (d *Dialer) dialHTTP(ctx context.Context, owner message.Transport, to desti
 		return nil, nil, newDialError(to.addr, err)
 	}
 
-	traceConnection(ctx)
+	recordConnectTime(ctx)
 	return conn, socket, nil
 }
 

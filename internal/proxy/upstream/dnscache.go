@@ -19,22 +19,22 @@ const (
 	maxCachedNames = 4096
 )
 
-// lookupCache caches recent DNS answers. Concurrent requests for the same name share one query.
-type lookupCache struct {
+// dnsCache caches recent DNS answers. Concurrent requests for the same name share one query.
+type dnsCache struct {
 	mu     sync.Mutex
-	byHost map[string]*lookupEntry
+	byHost map[string]*dnsCacheEntry
 }
 
 // entryLocked returns the entry for host, and creates it if needed. The caller must hold c.mu.
-func (c *lookupCache) entryLocked(host string) *lookupEntry {
+func (c *dnsCache) entryLocked(host string) *dnsCacheEntry {
 	if c.byHost[host] == nil {
 		evictIfFull(&c.byHost)
-		c.byHost[strings.Clone(host)] = &lookupEntry{}
+		c.byHost[strings.Clone(host)] = &dnsCacheEntry{}
 	}
 	return c.byHost[host]
 }
 
-type lookupEntry struct {
+type dnsCacheEntry struct {
 	addrs     []netip.Addr
 	err       error
 	updatedAt time.Time
@@ -131,7 +131,7 @@ func isDefinitiveAnswer(err error) bool {
 
 // refreshLookup queries DNS and updates the cache entry. It keeps the previous addresses if the DNS servers fail, but
 // not if the name no longer exists.
-func (d *Dialer) refreshLookup(host string, entry *lookupEntry) {
+func (d *Dialer) refreshLookup(host string, entry *dnsCacheEntry) {
 	ctx, cancel := context.WithTimeout(d.BaseContext, lookupTimeout)
 	defer cancel()
 	addrs, err := d.Lookup(ctx, host)

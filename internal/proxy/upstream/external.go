@@ -17,11 +17,11 @@ type externalName struct {
 	expiresAt time.Time
 }
 
-// refreshExternal resolves the name of an ExternalName Service or a Server again if the last result has expired, and
+// refreshExternalName resolves the name of an ExternalName Service or a Server again if the last result has expired, and
 // updates the pool's endpoints. It does nothing for other pools.
-func (p *Pool) refreshExternal() error {
+func (p *Pool) refreshExternalName() error {
 	for {
-		current := p.external.Load()
+		current := p.externalName.Load()
 		if current == nil {
 			return nil
 		}
@@ -41,7 +41,7 @@ func (p *Pool) refreshExternal() error {
 			next.expiresAt = time.Now().Add(time.Second)
 		}
 
-		if !p.setExternal(next, keys) {
+		if !p.setResolvedEndpoints(next, keys) {
 			continue // the pool's name changed in the meantime
 		}
 		if err != nil {
@@ -51,18 +51,18 @@ func (p *Pool) refreshExternal() error {
 	}
 }
 
-// setExternal replaces the pool's endpoints with the resolved addresses of name. It returns false and changes nothing
+// setResolvedEndpoints replaces the pool's endpoints with the resolved addresses of name. It returns false and changes nothing
 // if the pool no longer uses that name.
-func (p *Pool) setExternal(name *externalName, keys []backendKey) bool {
+func (p *Pool) setResolvedEndpoints(name *externalName, keys []backendKey) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	current := p.external.Load()
+	current := p.externalName.Load()
 	if current == nil || current.ExternalAddr != name.ExternalAddr {
 		return false
 	}
 
 	p.setEndpointsLocked(keys)
-	p.external.Store(name)
+	p.externalName.Store(name)
 	return true
 }

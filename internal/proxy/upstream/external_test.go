@@ -66,7 +66,7 @@ func (o *outside) resolveTo(answer string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	o.answer, c.entryLocked("nas.example.").updatedAt = answer, time.Time{}
-	o.pool.external.Store(&externalName{ExternalAddr: o.pool.external.Load().ExternalAddr})
+	o.pool.externalName.Store(&externalName{ExternalAddr: o.pool.externalName.Load().ExternalAddr})
 }
 
 func (o *outside) get(t *testing.T) (at string, err error) {
@@ -103,7 +103,7 @@ func TestAnswersOfDNSAreKept(t *testing.T) {
 	l := o.pool.dialer.dnsCache.entryLocked("nas.example.")
 	o.get(t)
 	l.updatedAt = time.Now().Add(time.Hour) // however slow the test is
-	o.pool.external.Store(&externalName{ExternalAddr: o.pool.external.Load().ExternalAddr})
+	o.pool.externalName.Store(&externalName{ExternalAddr: o.pool.externalName.Load().ExternalAddr})
 	if o.get(t); o.queries.Load() != 1 || o.served.Load() != 2 {
 		t.Errorf("%d queries for %d requests", o.queries.Load(), o.served.Load())
 	}

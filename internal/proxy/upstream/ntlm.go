@@ -52,25 +52,25 @@ func (d Downstream) loginKey(p *Pool) loginKey {
 	return loginKey{pool: p, client: d.Addr, forwardedFor: sha256.Sum256([]byte(forwardedFor))}
 }
 
-// login records the endpoint at which a user has authenticated.
-type login struct {
+// ntlmLogin records the endpoint at which a user has authenticated.
+type ntlmLogin struct {
 	loginKey
-	shared  *Endpoint // the endpoint in the pool
-	private *Endpoint // the user's copy of it, which holds the authenticated connections
+	poolEndpoint    *Endpoint // the endpoint in the pool
+	privateEndpoint *Endpoint // the user's copy of it, which holds the authenticated connections
 }
 
 // maxLoginsPerConn limits the logins of one client connection. Beyond it the oldest login is evicted, and its user has
 // to authenticate again.
 const maxLoginsPerConn = 64
 
-// loginTable holds the logins of each client connection until that connection closes.
-type loginTable struct {
+// ntlmLoginTable holds the logins of each client connection until that connection closes.
+type ntlmLoginTable struct {
 	mu     sync.Mutex
-	byConn map[*message.Conn][]login
+	byConn map[*message.Conn][]ntlmLogin
 }
 
-// sharedEndpoint returns the endpoint of p at which the client has authenticated, or nil if there is none.
-func (t *loginTable) sharedEndpoint(client Downstream, p *Pool) *Endpoint {
+// findLoginEndpoint returns the endpoint of p at which the client has authenticated, or nil if there is none.
+func (t *ntlmLoginTable) findLoginEndpoint(client Downstream, p *Pool) *Endpoint {
 	// beginRequest calls OnClose for each login, so a connection without that callback has none and needs no lock.
 	if client.Request == nil || !client.Request.Conn.HasOnClose() {
 		return nil
@@ -82,14 +82,14 @@ func (t *loginTable) sharedEndpoint(client Downstream, p *Pool) *Endpoint {
 
 	for _, l := range t.byConn[client.Request.Conn] {
 		if l.loginKey == key {
-			return l.shared
+			return l.poolEndpoint
 		}
 	}
 	return nil
 }
 
 // beginRequest returns the client's private copy of the shared endpoint, and counts a request as in flight on it.
-func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) *Endpoint {
+func (t *ntlmLoginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) *Endpoint {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -105,37 +105,37 @@ func (t *loginTable) beginRequest(client Downstream, p *Pool, shared *Endpoint) 
 	// Reuse the user's login if it is at the same endpoint.
 	key := client.loginKey(p)
 	logins := t.byConn[client.Request.Conn]
-	index := slices.IndexFunc(logins, func(l login) bool { return l.loginKey == key })
-	if index >= 0 && logins[index].shared == shared {
-		logins[index].private.beginRequest()
-		return logins[index].private
+	index := slices.IndexFunc(logins, func(l ntlmLogin) bool { return l.loginKey == key })
+	if index >= 0 && logins[index].poolEndpoint == shared {
+		logins[index].privateEndpoint.beginRequest()
+		return logins[index].privateEndpoint
 	}
 
 	// Evict this user's login at another endpoint, or else the oldest login if the list is full.
 	if index >= 0 || len(logins) == maxLoginsPerConn {
-		evict := max(index, 0)            // index is -1 if the user has no login, and the oldest is at 0
-		go logins[evict].private.retire() // closing a TLS connection may block
+		evict := max(index, 0)                    // index is -1 if the user has no login, and the oldest is at 0
+		go logins[evict].privateEndpoint.retire() // closing a TLS connection may block
 		logins = slices.Delete(logins, evict, evict+1)
 	}
 
 	if t.byConn == nil {
-		t.byConn = map[*message.Conn][]login{}
+		t.byConn = map[*message.Conn][]ntlmLogin{}
 	}
 	private := p.newEndpoint(shared.backendKey)
-	t.byConn[client.Request.Conn] = append(logins, login{loginKey: key, shared: shared, private: private})
+	t.byConn[client.Request.Conn] = append(logins, ntlmLogin{loginKey: key, poolEndpoint: shared, privateEndpoint: private})
 	private.beginRequest()
 	return private
 }
 
 // forgetConn retires the private endpoints of a client connection that has closed.
-func (t *loginTable) forgetConn(conn *message.Conn) {
+func (t *ntlmLoginTable) forgetConn(conn *message.Conn) {
 	t.mu.Lock()
 	logins := t.byConn[conn]
 	delete(t.byConn, conn)
 	t.mu.Unlock()
 
 	for _, l := range logins {
-		l.private.retire()
+		l.privateEndpoint.retire()
 	}
 }
 
@@ -146,7 +146,7 @@ func (c *Call) sendAttempt(
 ) error {
 	transport := e.transport
 	if e == c.loginEndpoint || hasConnectionAuth(req.Header) {
-		c.privateEndpoint = p.dialer.logins.beginRequest(c.Downstream, p, e)
+		c.privateEndpoint = p.dialer.ntlmLogins.beginRequest(c.Downstream, p, e)
 		transport = c.privateEndpoint.transport
 	}
 

@@ -31,7 +31,7 @@ func (ps Pools) Get(name table.PoolName) *Pool {
 
 // Next returns the pools for the next plan. It touches only the pools that changed, and updates them in place because
 // requests are still using them. Call closeGone once new requests use the result; it closes the removed pools.
-func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeGone func()) {
+func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeRemoved func()) {
 	var removed []*Pool
 	next.PoolChanges(old, func(name table.PoolName, planned *route.Pool) {
 		pool := ps.Get(name)
@@ -66,13 +66,13 @@ func (ps Pools) Close() {
 // Pool holds the live endpoints of one route.Pool, and persists across plan updates. Ready and HasEndpoint may be
 // called on a nil Pool.
 type Pool struct {
-	Upstream  model.Upstream
-	service   model.ServiceName // zero if the backends do not belong to a Service
-	dialer    *Dialer
-	server    Server // set only for pools from Resolver.ServerPool
-	endpoints atomic.Pointer[[]*Endpoint]
-	finalPlan atomic.Pointer[route.Pool]   // the last plan of a closed pool; nil while it is open
-	external  atomic.Pointer[externalName] // nil unless the endpoints come from a DNS name
+	Upstream        model.Upstream
+	service         model.ServiceName // zero if the backends do not belong to a Service
+	dialer          *Dialer
+	server          Server // set only for pools from Resolver.ServerPool
+	endpoints       atomic.Pointer[[]*Endpoint]
+	planBeforeClose atomic.Pointer[route.Pool]   // the last plan of a closed pool; nil while it is open
+	externalName    atomic.Pointer[externalName] // nil unless the endpoints come from a DNS name
 
 	mu      sync.Mutex // guards planned, and serializes writes to the fields above
 	planned *route.Pool
@@ -107,10 +107,10 @@ func (p *Pool) Ready() bool {
 	if p == nil {
 		return false
 	}
-	if len(*p.endpoints.Load()) > 0 || p.external.Load() != nil {
+	if len(*p.endpoints.Load()) > 0 || p.externalName.Load() != nil {
 		return true
 	}
-	finalPlan := p.finalPlan.Load()
+	finalPlan := p.planBeforeClose.Load()
 	return finalPlan != nil && finalPlan.Ready()
 }
 
@@ -132,12 +132,12 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 
 	// Keep the last plan of a closed pool for the requests that have already matched its route.
 	if planned == nil {
-		p.finalPlan.Store(p.planned)
+		p.planBeforeClose.Store(p.planned)
 	}
 	p.planned = planned
 
 	if planned != nil && planned.External != (route.ExternalAddr{}) {
-		p.external.Store(&externalName{ExternalAddr: planned.External}) // the next request replaces the endpoints
+		p.externalName.Store(&externalName{ExternalAddr: planned.External}) // the next request replaces the endpoints
 		return
 	}
 
@@ -148,7 +148,7 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 		}
 	}
 	p.setEndpointsLocked(keys)
-	p.external.Store(nil)
+	p.externalName.Store(nil)
 }
 
 // setEndpointsLocked replaces the pool's endpoints. Unchanged endpoints keep their connections, and removed ones are

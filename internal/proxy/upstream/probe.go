@@ -43,7 +43,7 @@ func (p *Pool) startProbing(e *Endpoint, route *model.ObjectRef) {
 				return
 			}
 			p.probeEndpoint(e, route)
-			delay = avoidInterval
+			delay = avoidAfterDialFailure
 		}
 	}()
 }

@@ -24,7 +24,7 @@ type Resolver struct {
 	// IsProxyAddr reports whether at is an address where clients reach the proxies of an IngressClass.
 	IsProxyAddr func(class string, at netip.AddrPort) bool
 
-	servers serverPools
+	serverPools serverPools
 }
 
 // resolveTarget is a host and port to resolve, together with the Server settings that affect the result.

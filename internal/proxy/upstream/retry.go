@@ -43,7 +43,7 @@ func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Re
 		attemptCtx := c.startAttemptTimer(ctx)
 		err = c.sendAttempt(attemptCtx, p, e, req, res)
 		// A timed-out attempt is retried only if the route configures retries.
-		if err != nil && c.timer.hasExpired() {
+		if err != nil && c.attemptTimer.hasExpired() {
 			return c.Retry != nil && isSafeToRetry(req, err), context.DeadlineExceeded
 		}
 		if err != nil {
@@ -51,8 +51,8 @@ func (c *Call) roundTripWithPolicy(ctx context.Context, p *Pool, req *message.Re
 		}
 
 		// The timeouts must not close an upgraded connection, such as a WebSocket.
-		if res.Tunnel != nil && c.timer != nil {
-			c.timer.Stop()
+		if res.Tunnel != nil && c.attemptTimer != nil {
+			c.attemptTimer.Stop()
 			return false, nil
 		}
 
@@ -137,7 +137,7 @@ func (c *Call) startAttemptTimer(ctx context.Context) context.Context {
 	timer := &attemptTimer{deadline: deadline}
 	timer.Context, timer.cancel = context.WithCancel(ctx)
 	timer.Timer = time.AfterFunc(time.Until(deadline), timer.cancel)
-	c.timer = timer
+	c.attemptTimer = timer
 	return timer
 }
 

@@ -27,7 +27,7 @@ type serverPools struct {
 
 // ServerPool returns the pool for a server, and creates it on first use.
 func (r *Resolver) ServerPool(s Server) (*Pool, error) {
-	pools := &r.servers
+	pools := &r.serverPools
 	pools.mu.Lock()
 	defer pools.mu.Unlock()
 
@@ -53,11 +53,11 @@ func (r *Resolver) ServerPool(s Server) (*Pool, error) {
 
 // Close closes the pools of all servers.
 func (r *Resolver) Close() {
-	r.servers.mu.Lock()
-	defer r.servers.mu.Unlock()
+	r.serverPools.mu.Lock()
+	defer r.serverPools.mu.Unlock()
 
-	for _, p := range r.servers.byServer {
+	for _, p := range r.serverPools.byServer {
 		p.applyPlan(nil)
 	}
-	clear(r.servers.byServer)
+	clear(r.serverPools.byServer)
 }

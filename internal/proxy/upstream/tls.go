@@ -35,7 +35,7 @@ func newTLSConfig(u model.Upstream, protocols ...string) *tls.Config {
 	config := &tls.Config{ServerName: u.ServerName, InsecureSkipVerify: true, NextProtos: protocols}
 	if settings, ok := u.TLS.Get(); ok {
 		u.ClientCertificate = settings.ClientCertificate
-		applyAnnotations(config, settings)
+		applyBackendTLS(config, settings)
 	}
 
 	if c := u.ClientCertificate; c != nil {
@@ -59,8 +59,8 @@ func newTLSConfig(u model.Upstream, protocols ...string) *tls.Config {
 	return config
 }
 
-// applyAnnotations copies the backend TLS settings of an Ingress to config, except for the client certificate.
-func applyAnnotations(config *tls.Config, settings model.BackendTLS) {
+// applyBackendTLS copies the backend TLS settings of an Ingress to config, except for the client certificate.
+func applyBackendTLS(config *tls.Config, settings model.BackendTLS) {
 	config.MinVersion, config.MaxVersion = settings.Versions.Range()
 	config.CipherSuites = settings.Suites.IDs()
 	if settings.SendSNI {

@@ -21,8 +21,8 @@ type Trace struct {
 	Header   message.Header // a copy of the last response's header, if KeepHeader is set
 
 	// initial storage for Attempts, which saves an allocation
-	firstAttempt [1]Attempt
-	connectedAt  atomic.Pointer[time.Time]
+	attemptStorage [1]Attempt
+	connectedAt    atomic.Pointer[time.Time]
 }
 
 // Attempt records one request to one backend. Its durations are measured from StartTime, and are NotReached for steps
@@ -51,8 +51,8 @@ func (t *Trace) Value(key any) any {
 	return t.Context.Value(key)
 }
 
-// traceConnection records that a dial has succeeded.
-func traceConnection(ctx context.Context) {
+// recordConnectTime records that a dial has succeeded.
+func recordConnectTime(ctx context.Context) {
 	if t, traced := ctx.Value(traceKey{}).(*Trace); traced {
 		now := time.Now()
 		t.connectedAt.Store(&now)
@@ -67,7 +67,7 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 
 	attempt := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
-		t.Attempts = t.firstAttempt[:0] // saves an allocation
+		t.Attempts = t.attemptStorage[:0] // saves an allocation
 	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached {
 		// The previous attempt got a response, which an error page now replaces.
 		last.TotalDuration = attempt.StartTime.Sub(last.StartTime)
@@ -75,7 +75,7 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 	}
 
 	retry, err = send(e)
-	// traceConnection has set connectedAt if this attempt opened a new connection. Clear it for the next attempt.
+	// recordConnectTime has set connectedAt if this attempt opened a new connection. Clear it for the next attempt.
 	connectedAt := t.connectedAt.Swap(nil)
 	if connectedAt != nil {
 		attempt.ConnectDuration = max(0, connectedAt.Sub(attempt.StartTime))
