@@ -102,11 +102,11 @@ func (c *Config) setDefaults() {
 	c.Progress = cmp.Or(c.Progress, new(Progress))
 }
 
-// heldError counts the Services whose records a Publisher does not update, because their programming failed. It is an
+// unprogrammedServicesError counts the Services whose records a Publisher does not update, because their programming failed. It is an
 // error so that it appears on the status.Board.
-type heldError int
+type unprogrammedServicesError int
 
-func (n heldError) Error() string {
+func (n unprogrammedServicesError) Error() string {
 	return fmt.Sprintf("%d Services keep their previous records until they are programmed", int(n))
 }
 

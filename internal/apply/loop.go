@@ -12,7 +12,7 @@ type Loop struct {
 	cfg  Config
 	view nodeView
 
-	lastGood           *model.Snapshot // the snapshot of the last round without a panic
+	lastGoodSnapshot   *model.Snapshot // the snapshot of the last round without a panic
 	roundPanicked      bool            // a phase of the current round has panicked
 	panickedComponents map[string]bool // the components whose last phase panicked, by name
 }
@@ -140,35 +140,35 @@ func (l *Loop) detectDrift(ctx context.Context) bool {
 // changes, because model.Diff compares pointers. If the Node is deleted from the API, its last known state stays in
 // use.
 type nodeView struct {
-	configured model.Node  // from Config.Node
-	apiNode    *model.Node // the version last seen in the API
-	merged     *model.Node // apiNode, completed from configured
+	configuredNode model.Node  // from Config.Node
+	apiNode        *model.Node // the version last seen in the API
+	mergedNode     *model.Node // apiNode, completed from configured
 }
 
 func newNodeView(configured model.Node) nodeView {
-	return nodeView{configured: configured, merged: &configured}
+	return nodeView{configuredNode: configured, mergedNode: &configured}
 }
 
 // snapshotForNode returns a copy of s whose Node field is set to this node.
 func (v *nodeView) snapshotForNode(s *model.Snapshot) *model.Snapshot {
-	apiNode := s.NodeByName(v.configured.Name)
+	apiNode := s.NodeByName(v.configuredNode.Name)
 	// Keep the previous Node if the API object is unchanged, or does not exist.
 	if apiNode == nil || apiNode == v.apiNode {
-		return s.ForNode(v.merged)
+		return s.ForNode(v.mergedNode)
 	}
 
 	// Start from the API object, and fill in what only the local configuration knows.
 	merged := *apiNode
-	merged.Netns = v.configured.Netns
-	merged.KubeProxy = v.configured.KubeProxy
+	merged.Netns = v.configuredNode.Netns
+	merged.KubeProxy = v.configuredNode.KubeProxy
 	if len(merged.Addrs) == 0 {
-		merged.Addrs = v.configured.Addrs
+		merged.Addrs = v.configuredNode.Addrs
 	}
 	if len(merged.PodCIDRs) == 0 {
-		merged.PodCIDRs = v.configured.PodCIDRs
+		merged.PodCIDRs = v.configuredNode.PodCIDRs
 	}
 
 	v.apiNode = apiNode
-	v.merged = &merged
-	return s.ForNode(v.merged)
+	v.mergedNode = &merged
+	return s.ForNode(v.mergedNode)
 }

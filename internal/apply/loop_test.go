@@ -256,8 +256,8 @@ func TestProgressTellsSinceWhenTheLoopIsStuck(t *testing.T) {
 }
 
 func TestTheNodeIsTheAPIsOnceItKnowsIt(t *testing.T) {
-	v := nodeView{configured: model.Node{Name: "node1", Netns: "/run/netns/node1"},
-		merged: &model.Node{Name: "node1", Netns: "/run/netns/node1"}}
+	v := nodeView{configuredNode: model.Node{Name: "node1", Netns: "/run/netns/node1"},
+		mergedNode: &model.Node{Name: "node1", Netns: "/run/netns/node1"}}
 	s := complete()
 	if n := v.snapshotForNode(s).Node; n.Netns == "" || n.Ready {
 		t.Errorf("before: %+v", n)

@@ -46,11 +46,11 @@ func (l *Loop) callPhase(c component, phase func() error) (err error) {
 // caused the panic, which results in a new snapshot. Otherwise, it remembers the round's snapshot as the last good one.
 func (l *Loop) quarantineIfPanicked(snapshot *model.Snapshot) {
 	if !l.roundPanicked {
-		l.lastGood = snapshot
+		l.lastGoodSnapshot = snapshot
 		return
 	}
 	if isolator, ok := l.cfg.Source.(Isolator); ok && l.cfg.Plan != nil {
-		isolator.Isolate(l.lastGood, plannerForNode(l.cfg.Plan, l.view))
+		isolator.Isolate(l.lastGoodSnapshot, plannerForNode(l.cfg.Plan, l.view))
 	}
 }
 
@@ -59,9 +59,9 @@ func plannerForNode(plan model.Planner, view nodeView) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		// A Planner may be called several times, so each call works on its own copy of the view.
 		nextView := view
-		if s.NodeByName(view.configured.Name) == nil && view.apiNode != nil {
+		if s.NodeByName(view.configuredNode.Name) == nil && view.apiNode != nil {
 			// The caller has left out the Node to test whether it causes the panic, so do not use its last known state.
-			nextView = newNodeView(view.configured)
+			nextView = newNodeView(view.configuredNode)
 		}
 
 		nextPlan := plan(nextView.snapshotForNode(s))

@@ -12,7 +12,7 @@ import (
 // round is one attempt to apply the snapshot next to the node.
 type round struct {
 	*Loop
-	next               *model.Snapshot
+	snapshot           *model.Snapshot
 	errs               map[string]error // by component name
 	failedServices     serviceErrors    // merged from all Programmers
 	programFailed      bool             // a Programmer failed as a whole
@@ -21,7 +21,7 @@ type round struct {
 
 // runRound runs the four phases for next and reports the results. It returns true if everything was applied.
 func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
-	r := round{Loop: l, next: next, errs: map[string]error{}, failedServices: serviceErrors{}}
+	r := round{Loop: l, snapshot: next, errs: map[string]error{}, failedServices: serviceErrors{}}
 	r.withdrawAddresses(ctx)
 	r.programServices(ctx)
 	r.publishAddresses(ctx)
@@ -48,7 +48,7 @@ func (r *round) recordError(component string, err error) {
 
 func (r *round) withdrawAddresses(ctx context.Context) {
 	for _, publisher := range r.cfg.Publishers {
-		err := r.callPhase(publisher, func() error { return publisher.Withdraw(ctx, r.next) })
+		err := r.callPhase(publisher, func() error { return publisher.Withdraw(ctx, r.snapshot) })
 		if err != nil {
 			r.mayAnnounceDeleted = true
 			r.recordError(publisher.Name(), fmt.Errorf("withdraw addresses: %w", err))
@@ -61,7 +61,7 @@ func (r *round) programServices(ctx context.Context) {
 	for _, programmer := range r.cfg.Programmers {
 		var failed map[model.ServiceName]error
 		err := r.callPhase(programmer, func() (err error) {
-			failed, err = programmer.Program(ctx, r.next)
+			failed, err = programmer.Program(ctx, r.snapshot)
 			return err
 		})
 		if err != nil {
@@ -76,23 +76,23 @@ func (r *round) programServices(ctx context.Context) {
 	}
 }
 
-// isHeld reports whether a Service must keep its previous records because its programming failed. If a Programmer
+// isUnprogrammed reports whether a Service must keep its previous records because its programming failed. If a Programmer
 // failed as a whole, that applies to all proxied Services. Headless and ExternalName Services need no programming.
-func (r *round) isHeld(name model.ServiceName) bool {
+func (r *round) isUnprogrammed(name model.ServiceName) bool {
 	if _, failed := r.failedServices[name]; failed {
 		return true
 	}
 	if !r.programFailed {
 		return false
 	}
-	svc := r.next.Service(name)
+	svc := r.snapshot.Service(name)
 	return svc != nil && svc.Proxied
 }
 
 // publishAddresses runs every Publisher, and records its errors in r.
 func (r *round) publishAddresses(ctx context.Context) {
 	for _, publisher := range r.cfg.Publishers {
-		err := r.callPhase(publisher, func() error { return publisher.Publish(ctx, r.next, r.isHeld) })
+		err := r.callPhase(publisher, func() error { return publisher.Publish(ctx, r.snapshot, r.isUnprogrammed) })
 		if err != nil {
 			// Unless the Publisher confirms that it has withdrawn the deleted addresses, they must not be reaped.
 			if !errors.Is(err, ErrWithdrawn) {
@@ -102,21 +102,21 @@ func (r *round) publishAddresses(ctx context.Context) {
 		}
 
 		// A Publisher that had to skip unprogrammed Services has not applied the whole revision.
-		if held := r.countHeld(); held > 0 {
-			r.recordError(publisher.Name(), heldError(held))
+		if count := r.countUnprogrammed(); count > 0 {
+			r.recordError(publisher.Name(), unprogrammedServicesError(count))
 		}
 	}
 }
 
-// countHeld returns the number of Services that keep their previous records in this round.
-func (r *round) countHeld() int {
+// countUnprogrammed returns the number of Services that keep their previous records in this round.
+func (r *round) countUnprogrammed() int {
 	if !r.programFailed {
 		return len(r.failedServices)
 	}
 
 	var count int
-	for svc := range r.next.Services() {
-		if r.isHeld(svc.Name) {
+	for svc := range r.snapshot.Services() {
+		if r.isUnprogrammed(svc.Name) {
 			count++
 		}
 	}
@@ -136,7 +136,7 @@ func (r *round) reapDeleted(ctx context.Context) {
 			continue
 		}
 
-		err := r.callPhase(programmer, func() error { return programmer.Reap(ctx, r.next) })
+		err := r.callPhase(programmer, func() error { return programmer.Reap(ctx, r.snapshot) })
 		if err != nil {
 			r.recordError(programmer.Name(), fmt.Errorf("delete what is gone: %w", err))
 		}
@@ -156,9 +156,9 @@ func (r *round) reportResults() {
 func (r *round) reportComponent(component string) {
 	node := r.cfg.Node.Name
 	err := r.errs[component]
-	r.cfg.Board.Report(node, component, r.next.Revision, err)
+	r.cfg.Board.Report(node, component, r.snapshot.Revision, err)
 	if err != nil {
 		r.cfg.Log.Warn("not all of a revision was applied",
-			"node", node, "component", component, "revision", r.next.Revision, "error", err)
+			"node", node, "component", component, "revision", r.snapshot.Revision, "error", err)
 	}
 }

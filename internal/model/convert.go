@@ -16,8 +16,8 @@ func PortNumber(n int32) (uint16, bool) { return uint16(n), n >= 1 && n <= 65535
 
 // Warnings collects findings about unusable parts of an object. After the first MaxWarnings, it only counts them.
 type Warnings struct {
-	findings Findings
-	omitted  int
+	findings     Findings
+	omittedCount int
 }
 
 // MaxWarnings is the maximum number of findings that Warnings keeps for one object.
@@ -30,13 +30,13 @@ func (w *Warnings) Addf(format string, args ...any) { w.Add(ValueInvalid.Finding
 func (w *Warnings) Add(findings ...Finding) {
 	kept := min(len(findings), MaxWarnings-len(w.findings))
 	w.findings = append(w.findings, findings[:kept]...)
-	w.omitted += len(findings) - kept
+	w.omittedCount += len(findings) - kept
 }
 
 // All returns the recorded findings. If some were omitted, a final finding says how many.
 func (w *Warnings) All() Findings {
-	if w.omitted > 0 {
-		return append(w.findings, ValueInvalid.Findingf("and %d more", w.omitted))
+	if w.omittedCount > 0 {
+		return append(w.findings, ValueInvalid.Findingf("and %d more", w.omittedCount))
 	}
 	return w.findings
 }

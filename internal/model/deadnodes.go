@@ -26,25 +26,25 @@ func DeadNodes(self string, peers []Peer) (nodes []string) {
 func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	next := *s
 	next.deadNodes = nodes
-	next.unmarkedServices = s.services
+	next.servicesWithoutDeadNodes = s.services
 	if len(nodes) == 0 {
 		return &next
 	}
 
 	// If the dead nodes are the same as before, visit only the changed Services. Otherwise, visit all endpoints once.
 	if slices.Equal(nodes, last.deadNodes) {
-		next.markChangedServices(last)
+		next.setDeadNodesInChangedServices(last)
 	} else {
-		next.markAllServices(last)
+		next.setDeadNodesInAllServices(last)
 	}
 	return &next
 }
 
-// markChangedServices sets Service.DeadNodes in the Services that have changed since the snapshot last, and takes all
+// setDeadNodesInChangedServices sets Service.DeadNodes in the Services that have changed since the snapshot last, and takes all
 // other Services from last. Both snapshots must have the same dead nodes.
-func (s *Snapshot) markChangedServices(last *Snapshot) {
+func (s *Snapshot) setDeadNodesInChangedServices(last *Snapshot) {
 	s.services = last.services
-	s.unmarkedServices.Diff(last.unmarkedServices, func(name ServiceName, _, svc *Service) {
+	s.servicesWithoutDeadNodes.Diff(last.servicesWithoutDeadNodes, func(name ServiceName, _, svc *Service) {
 		if svc == nil {
 			s.services = s.services.Delete(name)
 		} else {
@@ -53,17 +53,17 @@ func (s *Snapshot) markChangedServices(last *Snapshot) {
 	})
 }
 
-// markAllServices sets Service.DeadNodes in every Service with endpoints on a dead node. If the result is the same as
+// setDeadNodesInAllServices sets Service.DeadNodes in every Service with endpoints on a dead node. If the result is the same as
 // in the snapshot last, it reuses that pointer, so that the Service is not planned again.
-func (s *Snapshot) markAllServices(last *Snapshot) {
-	for name, svc := range s.unmarkedServices.All() {
+func (s *Snapshot) setDeadNodesInAllServices(last *Snapshot) {
+	for name, svc := range s.servicesWithoutDeadNodes.All() {
 		marked := svc.withDeadNodes(s.deadNodes)
 		if marked == svc {
 			continue // no ready endpoint is on a dead node
 		}
 
 		// Reuse the previous copy if neither the Service nor its dead nodes have changed.
-		lastUnmarked, _ := last.unmarkedServices.Get(name)
+		lastUnmarked, _ := last.servicesWithoutDeadNodes.Get(name)
 		lastMarked := last.Service(name)
 		if lastUnmarked == svc && slices.Equal(lastMarked.DeadNodes, marked.DeadNodes) {
 			marked = lastMarked

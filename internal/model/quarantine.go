@@ -126,7 +126,7 @@ func (s *Snapshot) WithoutDeadNodes() *Snapshot {
 	}
 	cp := *s
 	cp.deadNodes = nil
-	cp.services = s.unmarkedServices
+	cp.services = s.servicesWithoutDeadNodes
 	return &cp
 }
 

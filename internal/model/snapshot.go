@@ -39,14 +39,14 @@ type Snapshot struct {
 
 	GatewayAPI GatewayAPI
 
-	deadNodes        []string                          // set by WithDeadNodes
-	unmarkedServices OrderedMap[ServiceName, *Service] // the Services before WithDeadNodes marked them
-	services         OrderedMap[ServiceName, *Service]
-	ingresses        OrderedMap[IngressName, *Ingress]
-	nodes            OrderedMap[string, *Node]
-	agents           OrderedMap[agentKey, bool] // the set of nodes with a live agent
-	namespaces       OrderedMap[string, string] // maps each name to itself
-	conflicts        []Conflict
+	deadNodes                []string                          // set by WithDeadNodes
+	servicesWithoutDeadNodes OrderedMap[ServiceName, *Service] // the Services before WithDeadNodes marked them
+	services                 OrderedMap[ServiceName, *Service]
+	ingresses                OrderedMap[IngressName, *Ingress]
+	nodes                    OrderedMap[string, *Node]
+	agents                   OrderedMap[agentKey, bool] // the set of nodes with a live agent
+	namespaces               OrderedMap[string, string] // maps each name to itself
+	conflicts                []Conflict
 }
 
 // EmptySnapshot returns a snapshot without any objects. It is not complete.

@@ -21,8 +21,8 @@ func (t Template) String() string {
 
 // Limits on the total size of variable values, in bytes.
 const (
-	maxTemplateBytes = 64 << 10  // for one template
-	maxRequestBytes  = 256 << 10 // for all templates that one Expander expands
+	maxExpandedBytesPerTemplate = 64 << 10  // for one template
+	maxExpandedBytesPerRequest  = 256 << 10 // for all templates that one Expander expands
 )
 
 // Expander expands the templates of one request, and limits the total size of the variable values. All expansion must
@@ -32,7 +32,7 @@ type Expander struct{ expandedBytes int }
 
 // LimitExceeded reports whether the variable values were too large. Some expansions are then empty, so the request must
 // be rejected.
-func (e *Expander) LimitExceeded() bool { return e.expandedBytes > maxRequestBytes }
+func (e *Expander) LimitExceeded() bool { return e.expandedBytes > maxExpandedBytesPerRequest }
 
 // Expand replaces the variables in t with the values that lookup returns. Once a size limit is exceeded, it returns ""
 // for every template except a plain literal.
@@ -49,8 +49,8 @@ func (e *Expander) Expand(t Template, lookup func(variable string) string) strin
 			text = lookup(part.Variable)
 			templateBytes += len(text)
 			e.expandedBytes += len(text)
-			if templateBytes > maxTemplateBytes {
-				e.expandedBytes += maxRequestBytes // one oversized template makes LimitExceeded true for the whole request
+			if templateBytes > maxExpandedBytesPerTemplate {
+				e.expandedBytes += maxExpandedBytesPerRequest // one oversized template makes LimitExceeded true for the whole request
 			}
 		}
 

@@ -52,14 +52,14 @@ type DNSConfig struct {
 // DNS is the DNS server of a node. It is created before the Node, because it must work without the Kubernetes API.
 // After a crash, it answers from the records that the previous process saved.
 type DNS struct {
-	cfg        DNSConfig
-	listenAddr netip.AddrPort  // the first of the addresses that it listens on
-	clients    *clusterClients // nil without a Port
-	table      *dns.Table
-	server     *dnsserver.Server
-	corefile   *corefile.Applier
-	lastGood   *lastgood.Store
-	restored   bool // the records and the Corefile of the previous process were loaded
+	cfg              DNSConfig
+	listenAddr       netip.AddrPort  // the first of the addresses that it listens on
+	clients          *clusterClients // nil without a Port
+	table            *dns.Table
+	server           *dnsserver.Server
+	corefile         *corefile.Applier
+	stateStore       *lastgood.Store
+	restoredFromDisk bool // the records and the Corefile of the previous process were loaded
 }
 
 // NewDNS creates the DNS server of a node, and restores its saved state. It does not start the server.
@@ -119,7 +119,7 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		Defaults:   defaults,
 	}
 
-	d.lastGood = lastgood.New(lastgood.Config{File: cfg.StateFile, Table: d.table, Corefile: d.corefile, Log: cfg.Log})
+	d.stateStore = lastgood.New(lastgood.Config{File: cfg.StateFile, Table: d.table, Corefile: d.corefile, Log: cfg.Log})
 	if cfg.StateFile == "" {
 		return d, nil
 	}
@@ -128,16 +128,16 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	}
 
 	// Load what the previous process saved: the records and the Corefile if that is safe, or else only the Corefile.
-	if d.canRestoreNames() {
-		d.restored = d.lastGood.Restore() && d.corefile.Problem() == ""
+	if d.canRestoreRecords() {
+		d.restoredFromDisk = d.stateStore.Restore() && d.corefile.Problem() == ""
 	} else {
-		d.lastGood.RestoreCorefile()
+		d.stateStore.RestoreCorefile()
 	}
 	return d, nil
 }
 
-// canRestoreNames reports whether the records that the previous process saved are safe to serve until the initial sync.
-func (d *DNS) canRestoreNames() bool {
+// canRestoreRecords reports whether the records that the previous process saved are safe to serve until the initial sync.
+func (d *DNS) canRestoreRecords() bool {
 	if d.cfg.Port != 0 {
 		return true // any client that reaches the server also has rules for Services, from minato or another proxy
 	}
@@ -170,14 +170,14 @@ func (d *DNS) corefileEnv() corefile.Environment {
 // publishers returns the components that receive each snapshot. The Corefile comes first, because its options make the
 // table recompute all records. If the table came first, it would hold every record twice in memory at startup.
 func (d *DNS) publishers() []apply.Publisher {
-	return []apply.Publisher{d.corefile, d.table, d.lastGood}
+	return []apply.Publisher{d.corefile, d.table, d.stateStore}
 }
 
 // checkConfigured returns an error until the server has a Corefile, from the API or from the previous process. Without
 // one, the server would ignore its acl, and send queries for private zones to the wrong upstreams.
 func (d *DNS) checkConfigured() error {
 	ready, reason := d.table.Ready()
-	if d.cfg.InPod && !d.restored && !ready {
+	if d.cfg.InPod && !d.restoredFromDisk && !ready {
 		// A restarted container may still be an endpoint of the DNS Service, but it has no records to answer with yet.
 		return errors.New(reason)
 	}
@@ -197,17 +197,17 @@ func (d *DNS) checkConfigured() error {
 
 var errInvalidCorefile = errors.New("the Corefile has an error; see the Events of its ConfigMap")
 
-func (d *DNS) hasValidCorefile() bool { return d.restored || d.corefile.HasValidConfig() }
+func (d *DNS) hasValidCorefile() bool { return d.restoredFromDisk || d.corefile.HasValidConfig() }
 
-// saveNames keeps the records on disk up to date. It waits for a valid Corefile first, or the next process would
+// saveRecords keeps the records on disk up to date. It waits for a valid Corefile first, or the next process would
 // restore the default settings.
-func (d *DNS) saveNames(ctx context.Context) error {
+func (d *DNS) saveRecords(ctx context.Context) error {
 	for !d.hasValidCorefile() {
 		if wake.Sleep(ctx, 10*time.Millisecond) != nil {
 			return nil
 		}
 	}
-	return d.lastGood.Run(ctx)
+	return d.stateStore.Run(ctx)
 }
 
 // ValidateCorefile returns the problems of a Corefile.
@@ -220,7 +220,7 @@ func (d *DNS) RequestCount() uint64 { return d.server.RequestCount() }
 
 // Start starts the server. See Node.Start.
 func (d *DNS) Start(run, serve StartFunc) {
-	run("names on disk", d.saveNames)
+	run("names on disk", d.saveRecords)
 	serve("DNS", d.server.Run)
 	serve("DNS probes", d.serveProbes)
 }

@@ -28,7 +28,7 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 		Node:             cfg.Node,
 		Commit:           commit,
 		SetSupportsDSR:   cfg.LoadBalancer.SetSupportsDSR,
-		OnObstacleChange: n.reportObstacle,
+		OnObstacleChange: n.reportForwardingObstacle,
 		Log:              cfg.Log,
 	})
 	if err != nil {
@@ -75,9 +75,9 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	return packetRelay, nil
 }
 
-// reportObstacle shows in the status why the node cannot pass packets to other nodes. An empty obstacle clears the
+// reportForwardingObstacle shows in the status why the node cannot pass packets to other nodes. An empty obstacle clears the
 // note.
-func (n *Node) reportObstacle(obstacle string) {
+func (n *Node) reportForwardingObstacle(obstacle string) {
 	note := ""
 	if obstacle != "" {
 		note = "the node cannot pass packets to other nodes, so it takes no part in direct server return, and " +

@@ -47,14 +47,14 @@ type Node struct {
 	closers    []func() error
 	muted      atomic.Bool
 
-	dataplane *kernel.Applier
-	drainer   *drainer.Drainer
-	loopback  *localhost.Server
-	speakers  []*lan.Speaker
-	bgp       *bgp.Speaker
-	dsr       *dsr.Applier
-	ingress   *proxy.Server
-	health    *healthserver.Server
+	dataplane         *kernel.Applier
+	drainer           *drainer.Drainer
+	loopbackNodePorts *localhost.Server
+	speakers          []*lan.Speaker
+	bgp               *bgp.Speaker
+	dsr               *dsr.Applier
+	ingress           *proxy.Server
+	health            *healthserver.Server
 }
 
 // component is a background task of the Node. A task with servesClients runs until the next process takes over its
@@ -157,8 +157,8 @@ func (n *Node) buildComponents() error {
 	progress := new(apply.Progress)
 	n.openHealthServer(progress, p.metrics)
 	p.publishers = append(p.publishers, n.health)
-	if n.loopback != nil {
-		p.publishers = append(p.publishers, n.loopback)
+	if n.loopbackNodePorts != nil {
+		p.publishers = append(p.publishers, n.loopbackNodePorts)
 	}
 
 	loop := apply.New(apply.Config{
@@ -240,8 +240,8 @@ func (n *Node) openDataplane() (err error) {
 	n.dataplane.SetExcluded(slices.Collect(maps.Keys(n.cfg.ExcludedServices))...)
 	n.addComponent("flows", n.dataplane.Run)
 	if cfg.LocalhostNodePorts {
-		n.loopback = localhost.New(localhost.Config{Netns: n.netns, Sockets: n.cfg.Sockets, Log: n.cfg.Log})
-		n.addServer("NodePorts at the loopback", n.loopback.Run)
+		n.loopbackNodePorts = localhost.New(localhost.Config{Netns: n.netns, Sockets: n.cfg.Sockets, Log: n.cfg.Log})
+		n.addServer("NodePorts at the loopback", n.loopbackNodePorts.Run)
 	}
 	return nil
 }

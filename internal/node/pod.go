@@ -31,7 +31,7 @@ type Pod struct {
 	progress apply.Progress
 
 	synced          atomic.Bool                              // the initial sync has been applied
-	unready         atomic.Bool                              // see SetUnready
+	forcedUnready   atomic.Bool                              // see SetUnready
 	processSettings atomic.Pointer[corefile.ProcessSettings] // never nil
 }
 
@@ -57,7 +57,7 @@ func NewPod(cfg Config) (*Pod, error) {
 		publishers = append(d.publishers(), d.clients)
 		metrics.MustRegister(d.server)
 		n.addServer("DNS", d.server.Run)
-		n.addComponent("names on disk", d.saveNames)
+		n.addComponent("names on disk", d.saveRecords)
 	} else if cfg.Ingress != nil {
 		if err := n.openIngress(); err != nil {
 			return nil, err
@@ -136,7 +136,7 @@ func (p *Pod) Ready() error {
 }
 
 // SetUnready makes the readiness probe fail while the Pod keeps serving. With false, the probe can pass again.
-func (p *Pod) SetUnready(unready bool) { p.unready.Store(unready) }
+func (p *Pod) SetUnready(unready bool) { p.forcedUnready.Store(unready) }
 
 // Lameduck returns how long the Pod keeps serving after it is told to stop, as set in the Corefile.
 func (p *Pod) Lameduck() time.Duration { return p.processSettings.Load().Lameduck }
@@ -160,7 +160,7 @@ func (p *Pod) probeMux() *http.ServeMux {
 		switch err := p.Ready(); {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		case p.unready.Load():
+		case p.forcedUnready.Load():
 			http.Error(w, "the pod is ending", http.StatusServiceUnavailable)
 		default:
 			_, _ = io.WriteString(w, "OK")

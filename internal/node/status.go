@@ -112,8 +112,8 @@ func (n *Node) ServesTargetPort(port uint16) (listening, known bool) {
 // WaitForRelease blocks until the node has stopped reading from its loopback NodePorts, and has closed its BGP
 // sessions. The caller must have stopped the components that serve clients.
 func (n *Node) WaitForRelease() {
-	if n.loopback != nil {
-		<-n.loopback.Closed()
+	if n.loopbackNodePorts != nil {
+		<-n.loopbackNodePorts.Closed()
 	}
 	if n.bgp != nil {
 		<-n.bgp.Done()
@@ -167,11 +167,11 @@ func (n *Node) UnannouncedReason(a netip.Addr) string {
 // ReadFrontend reads the kernel's state of a frontend for one client, along with the Service's draining backends.
 func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
 	key := nftables.Key{Scope: f.Scope, Addr: f.Addr.Addr(), Protocol: f.Protocol, Port: f.Addr.Port()}
-	var self *model.Node
+	var nodeWithSettings *model.Node
 	// Only minato-agent has kube-proxy settings. It returns a copy of its Node with them, for explain.
 	if settings := n.cfg.Dataplane.Settings; settings != nil {
-		self = new(*n.Snapshot().Node)
-		self.KubeProxy = settings
+		nodeWithSettings = new(*n.Snapshot().Node)
+		nodeWithSettings.KubeProxy = settings
 		if f.NodePort {
 			key = key.WithUnspecifiedAddr() // the agent stores NodePorts under 0.0.0.0 or ::
 		}
@@ -182,7 +182,7 @@ func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.Kern
 		ObservedFrontend: toObservedFrontend(answer, found),
 		Pin:              explain.AffinityPin{Backend: pin.Endpoint, TTL: pin.TTL},
 		Counted:          explain.Counters(answer.ConnectionCounts),
-		Node:             self,
+		Node:             nodeWithSettings,
 		Direct:           new(n.DSRStatus(f.Addr)),
 	}
 	if err == nil {

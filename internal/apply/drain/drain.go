@@ -24,22 +24,22 @@ import (
 type Timers struct {
 	keepDeadNodeConns bool
 	snapshot          *model.Snapshot // from the last Update
-	suspects          suspectNodes
+	suspectNodes      suspectNodes
 	// services holds only the Services that have a drain timeout, or a backend that is down or stalled.
 	services map[model.ServiceName]*serviceState
-	// servicesWithShares holds the Services that forward to other Services, for a TCPRoute or UDPRoute.
-	servicesWithShares map[model.ServiceName]bool
-	nextClose          model.ScheduledClose // may be too early, but is never later than the first pending close
+	// routeServices holds the Services that forward to other Services, for a TCPRoute or UDPRoute.
+	routeServices map[model.ServiceName]bool
+	nextClose     model.ScheduledClose // may be too early, but is never later than the first pending close
 }
 
 // NewTimers returns Timers that track no Services yet. keepDeadNodeConns disables both rules for dead nodes.
 func NewTimers(keepDeadNodeConns bool) *Timers {
 	return &Timers{
-		keepDeadNodeConns:  keepDeadNodeConns,
-		snapshot:           model.EmptySnapshot(),
-		suspects:           suspectNodes{},
-		services:           map[model.ServiceName]*serviceState{},
-		servicesWithShares: map[model.ServiceName]bool{},
+		keepDeadNodeConns: keepDeadNodeConns,
+		snapshot:          model.EmptySnapshot(),
+		suspectNodes:      suspectNodes{},
+		services:          map[model.ServiceName]*serviceState{},
+		routeServices:     map[model.ServiceName]bool{},
 	}
 }
 
@@ -49,7 +49,7 @@ func (t *Timers) Snapshot() *model.Snapshot { return t.snapshot }
 // Update starts and stops timers according to next, which must be a complete snapshot.
 func (t *Timers) Update(next *model.Snapshot, now time.Time) {
 	changes := model.Diff(t.snapshot, next)
-	suspectsChanged := t.suspects.update(t.snapshot, next, changes.NodeChanges, now)
+	suspectsChanged := t.suspectNodes.update(t.snapshot, next, changes.NodeChanges, now)
 	for _, change := range changes.Services {
 		t.updateService(change, next.Node, now)
 	}
@@ -63,26 +63,26 @@ func (t *Timers) Update(next *model.Snapshot, now time.Time) {
 // updateService starts and stops the timers of one Service that was created, changed or deleted.
 func (t *Timers) updateService(change model.ServiceChange, node *model.Node, now time.Time) {
 	svc := change.New
-	delete(t.servicesWithShares, change.Name)
+	delete(t.routeServices, change.Name)
 	if svc == nil {
 		delete(t.services, change.Name)
 		return
 	}
 	if len(svc.Shares) > 0 {
-		t.servicesWithShares[change.Name] = true
+		t.routeServices[change.Name] = true
 	}
 
 	// Start tracking the backends when the Service is first seen with a drain timeout.
 	state := cmp.Or(t.services[change.Name], new(serviceState))
-	if state.timeout == nil && svc.DrainTimeout != nil {
+	if state.drainTimeout == nil && svc.DrainTimeout != nil {
 		atStartup := t.snapshot.Revision == 0 // the previous snapshot is still the empty one
-		state.startTracking(change, atStartup, now)
+		state.startDrainTracking(change, atStartup, now)
 	}
 
-	state.updateDraining(svc, node, now)
+	state.updateDrainingBackends(svc, node, now)
 	if !t.keepDeadNodeConns {
-		state.updateDown(change, t.suspects, now)
-		state.updateStalled(svc, node, now)
+		state.updateDownBackends(change, t.suspectNodes, now)
+		state.updateStalledBackends(svc, node, now)
 	}
 	t.scheduleService(change.Name, state)
 }
@@ -91,16 +91,16 @@ func (t *Timers) updateService(change model.ServiceChange, node *model.Node, now
 // expires earlier. It stops tracking a Service that has no drain timeout and no timers.
 func (t *Timers) scheduleService(name model.ServiceName, state *serviceState) {
 	// Forget the draining backends whose connections a sweep has already closed.
-	maps.DeleteFunc(state.draining, func(_ model.BackendKey, timer backendTimer) bool {
-		return state.drainTimeoutClose(timer).IsDue(state.sweptAt)
+	maps.DeleteFunc(state.drainingBackends, func(_ model.BackendKey, timer backendTimer) bool {
+		return state.closeTimeForDraining(timer).IsDue(state.sweptAt)
 	})
 	// Forget a removed backend once its node is no longer suspected of failure, or a sweep has closed its connections.
-	maps.DeleteFunc(state.down, func(_ model.BackendKey, timer backendTimer) bool {
-		_, isSuspect := t.suspects[timer.node]
-		return timer.removed && (!isSuspect || t.confirmedDeadClose(timer).IsDue(state.sweptAt))
+	maps.DeleteFunc(state.downBackends, func(_ model.BackendKey, timer backendTimer) bool {
+		_, isSuspect := t.suspectNodes[timer.node]
+		return timer.removed && (!isSuspect || t.closeTimeForDeadNode(timer).IsDue(state.sweptAt))
 	})
 
-	if state.timeout == nil && len(state.down) == 0 && len(state.stalled) == 0 {
+	if state.drainTimeout == nil && len(state.downBackends) == 0 && len(state.stalledBackends) == 0 {
 		delete(t.services, name)
 		return
 	}
@@ -117,20 +117,20 @@ func (t *Timers) scheduleAll() {
 	}
 }
 
-// confirmedDeadClose returns when to close the connections to a backend that is down. It returns the zero value unless
+// closeTimeForDeadNode returns when to close the connections to a backend that is down. It returns the zero value unless
 // the backend's node is confirmed dead, or will be if nothing changes.
-func (t *Timers) confirmedDeadClose(timer backendTimer) model.ScheduledClose {
-	confirmedAt, ok := t.suspects[timer.node].confirmedDeadAt()
+func (t *Timers) closeTimeForDeadNode(timer backendTimer) model.ScheduledClose {
+	confirmedAt, ok := t.suspectNodes[timer.node].confirmedDeadAt()
 	if !ok {
 		return model.ScheduledClose{}
 	}
 	return model.ScheduledClose{Reason: model.CloseDeadNode, At: laterOf(confirmedAt, timer.since), Pod: timer.pod}
 }
 
-// stalledClose returns when to close the flows to a stalled backend. It returns the zero value unless the backend's
+// closeTimeForStalled returns when to close the flows to a stalled backend. It returns the zero value unless the backend's
 // node misses heartbeats.
-func (t *Timers) stalledClose(state *serviceState, timer backendTimer) model.ScheduledClose {
-	deadSince := t.suspects[timer.node].deadSince
+func (t *Timers) closeTimeForStalled(state *serviceState, timer backendTimer) model.ScheduledClose {
+	deadSince := t.suspectNodes[timer.node].heartbeatLostAt
 	if deadSince.IsZero() {
 		return model.ScheduledClose{}
 	}
@@ -152,22 +152,22 @@ func (t *Timers) earliestPendingClose(state *serviceState) model.ScheduledClose 
 	}
 
 	// With a drain timeout, connections to backends that are neither active nor draining expire too.
-	if state.timeout != nil {
-		consider(state.unknownBackendClose())
+	if state.drainTimeout != nil {
+		consider(state.closeTimeForUnknownBackends())
 	}
 	if len(state.newFrontends) > 0 {
 		// The Service has new addresses. Sweep at once, only to find the connections that a deleted Service left there.
 		consider(model.ScheduledClose{Reason: model.CloseDrainTimeout, At: state.trackingSince})
 	}
 
-	for _, timer := range state.stalled {
-		consider(t.stalledClose(state, timer))
+	for _, timer := range state.stalledBackends {
+		consider(t.closeTimeForStalled(state, timer))
 	}
-	for _, timer := range state.draining {
-		consider(state.drainTimeoutClose(timer))
+	for _, timer := range state.drainingBackends {
+		consider(state.closeTimeForDraining(timer))
 	}
-	for _, timer := range state.down {
-		consider(t.confirmedDeadClose(timer))
+	for _, timer := range state.downBackends {
+		consider(t.closeTimeForDeadNode(timer))
 	}
 	return earliest
 }
@@ -194,7 +194,7 @@ func (t *Timers) DueServices(
 	// The Service of a TCPRoute or UDPRoute forwards to other Services (its shares). It is due whenever one of those is,
 	// without a call to admit.
 	isShareDue := func(share model.ServiceShare) bool { return due[share.Service] != nil }
-	for name := range t.servicesWithShares {
+	for name := range t.routeServices {
 		svc := t.snapshot.Service(name)
 		for _, shares := range svc.Shares {
 			if !held(name) && slices.ContainsFunc(shares, isShareDue) {
@@ -225,7 +225,7 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 
 // ScheduledClose returns when and why a connection will be closed if nothing changes.
 func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
-	scheduled := t.knownBackendClose(conn.Service, conn.BackendKey)
+	scheduled := t.closeTimeForKnownBackend(conn.Service, conn.BackendKey)
 
 	// A backend that is neither active nor draining is no longer part of the Service. Its connections get the drain
 	// timeout too, unless they may belong to a deleted Service with the same address.
@@ -233,13 +233,13 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 	if state.isUnknownBackend(conn.BackendKey) && !conn.Inherited {
 		viaHTTPProxy := conn.Via == model.Frontend{}
 		if viaHTTPProxy || slices.Contains(state.ownFrontends, conn.Via) {
-			scheduled = scheduled.Earlier(state.unknownBackendClose())
+			scheduled = scheduled.Earlier(state.closeTimeForUnknownBackends())
 		}
 	}
 
 	// The Service of a TCPRoute or UDPRoute also follows the timers of the Services that it forwards to.
-	if t.servicesWithShares[conn.Service] {
-		scheduled = scheduled.Earlier(t.sharedBackendClose(conn))
+	if t.routeServices[conn.Service] {
+		scheduled = scheduled.Earlier(t.closeTimeForRoute(conn))
 	}
 	return scheduled
 }
@@ -249,31 +249,31 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 // to none of them. This proof needs no clock, but it works only until the Service's first sweep.
 func (t *Timers) PredatesService(conn model.Connection) bool {
 	state := t.services[conn.Service]
-	if !state.isUnknownBackend(conn.BackendKey) || t.servicesWithShares[conn.Service] {
+	if !state.isUnknownBackend(conn.BackendKey) || t.routeServices[conn.Service] {
 		return false
 	}
 	return slices.Contains(state.newFrontends, conn.Via)
 }
 
-// knownBackendClose returns the earliest scheduled close for a backend that is down, draining or stalled. It returns
+// closeTimeForKnownBackend returns the earliest scheduled close for a backend that is down, draining or stalled. It returns
 // the zero value for any other backend.
-func (t *Timers) knownBackendClose(service model.ServiceName, key model.BackendKey) model.ScheduledClose {
+func (t *Timers) closeTimeForKnownBackend(service model.ServiceName, key model.BackendKey) model.ScheduledClose {
 	state := t.services[service]
 	if state == nil {
 		return model.ScheduledClose{}
 	}
 
-	scheduled := t.confirmedDeadClose(state.down[key])
-	if timer, ok := state.draining[key]; ok {
-		scheduled = scheduled.Earlier(state.drainTimeoutClose(timer))
+	scheduled := t.closeTimeForDeadNode(state.downBackends[key])
+	if timer, ok := state.drainingBackends[key]; ok {
+		scheduled = scheduled.Earlier(state.closeTimeForDraining(timer))
 	}
-	return scheduled.Earlier(t.stalledClose(state, state.stalled[key]))
+	return scheduled.Earlier(t.closeTimeForStalled(state, state.stalledBackends[key]))
 }
 
-// sharedBackendClose returns the scheduled close for a connection of a TCPRoute or UDPRoute, based on the Services that
+// closeTimeForRoute returns the scheduled close for a connection of a TCPRoute or UDPRoute, based on the Services that
 // the route refers to. Conntrack does not record which of them the connection went through, so it stays open as long as
 // any of them keeps the backend.
-func (t *Timers) sharedBackendClose(conn model.Connection) model.ScheduledClose {
+func (t *Timers) closeTimeForRoute(conn model.Connection) model.ScheduledClose {
 	// Find the latest close among the route's Services, and collect those that schedule none.
 	var latest model.ScheduledClose
 	var sharesWithoutClose []model.ServiceShare
@@ -282,7 +282,7 @@ func (t *Timers) sharedBackendClose(conn model.Connection) model.ScheduledClose 
 			continue
 		}
 
-		scheduled := t.knownBackendClose(share.Service, conn.BackendKey)
+		scheduled := t.closeTimeForKnownBackend(share.Service, conn.BackendKey)
 		switch {
 		case scheduled.Reason == "":
 			sharesWithoutClose = append(sharesWithoutClose, share)
@@ -309,7 +309,7 @@ func (t *Timers) sharedBackendClose(conn model.Connection) model.ScheduledClose 
 func (t *Timers) DrainingCount() int {
 	var count int
 	for _, state := range t.services {
-		count += len(state.draining)
+		count += len(state.drainingBackends)
 	}
 	return count
 }

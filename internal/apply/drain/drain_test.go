@@ -224,8 +224,8 @@ func TestOnlyConnectionsThroughTheServiceEnd(t *testing.T) {
 func TestAnOrdinaryServiceLeavesNoDrainState(t *testing.T) {
 	w := newDrainWorld()
 	w.play("0 a=ready b=unready, 5 a~silent, 6 a=removed b=removed, 9 a~fit", w.service.Name)
-	if len(w.drains.services)+len(w.drains.suspects) > 0 {
-		t.Errorf("left: %v %v", w.drains.services, w.drains.suspects)
+	if len(w.drains.services)+len(w.drains.suspectNodes) > 0 {
+		t.Errorf("left: %v %v", w.drains.services, w.drains.suspectNodes)
 	}
 }
 

@@ -19,9 +19,9 @@ const (
 
 // failureSigns records when each sign of a node's failure first appeared. A zero time means that the sign is absent.
 type failureSigns struct {
-	deadSince    time.Time // the node misses heartbeats
-	unknownSince time.Time // the Node has the condition Ready=Unknown
-	deletedAt    time.Time // the Node was deleted while it had Ready=Unknown and sent no heartbeats
+	heartbeatLostAt   time.Time // the node misses heartbeats
+	readyUnknownSince time.Time // the Node has the condition Ready=Unknown
+	deletedAt         time.Time // the Node was deleted while it had Ready=Unknown and sent no heartbeats
 }
 
 // confirmedDeadAt returns when the node is confirmed dead if nothing changes. That takes two independent signs, so ok
@@ -31,8 +31,8 @@ func (f failureSigns) confirmedDeadAt() (at time.Time, ok bool) {
 		return f.deletedAt, true
 	}
 
-	at = laterOf(f.deadSince.Add(confirmDeadDelay), f.unknownSince)
-	ok = !f.deadSince.IsZero() && !f.unknownSince.IsZero()
+	at = laterOf(f.heartbeatLostAt.Add(confirmDeadDelay), f.readyUnknownSince)
+	ok = !f.heartbeatLostAt.IsZero() && !f.readyUnknownSince.IsZero()
 	return at, ok
 }
 
@@ -55,7 +55,7 @@ func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.Node
 
 	// updateNode recomputes the signs of one node. A node without any sign is no longer a suspect.
 	updateNode := func(name string) {
-		signs := s[name].afterChange(name, old, next, now)
+		signs := s[name].updated(name, old, next, now)
 		if signs != s[name] {
 			changed = true
 		}
@@ -79,16 +79,16 @@ func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.Node
 	return changed
 }
 
-// afterChange returns the failure signs of the named node after the change from snapshot old to next.
-func (f failureSigns) afterChange(name string, old, next *model.Snapshot, now time.Time) failureSigns {
+// updated returns the failure signs of the named node after the change from snapshot old to next.
+func (f failureSigns) updated(name string, old, next *model.Snapshot, now time.Time) failureSigns {
 	if next.Node != nil && next.Node.Name == name {
 		return failureSigns{} // a node never suspects itself
 	}
 
 	oldNode := old.NodeByName(name)
 	node := next.NodeByName(name)
-	f.deadSince = conditionSince(f.deadSince, now, slices.Contains(next.DeadNodes(), name))
-	f.unknownSince = conditionSince(f.unknownSince, now, node != nil && node.ReadyUnknown)
+	f.heartbeatLostAt = trueSince(f.heartbeatLostAt, now, slices.Contains(next.DeadNodes(), name))
+	f.readyUnknownSince = trueSince(f.readyUnknownSince, now, node != nil && node.ReadyUnknown)
 
 	deletedWhileUnknown := node == nil && oldNode != nil && oldNode.ReadyUnknown
 	switch {
@@ -100,9 +100,9 @@ func (f failureSigns) afterChange(name string, old, next *model.Snapshot, now ti
 	return f
 }
 
-// conditionSince returns since when a condition has been true, given the previous result. It returns the zero time if
+// trueSince returns since when a condition has been true, given the previous result. It returns the zero time if
 // the condition is false now.
-func conditionSince(previous, now time.Time, isTrue bool) time.Time {
+func trueSince(previous, now time.Time, isTrue bool) time.Time {
 	switch {
 	case !isTrue:
 		return time.Time{}

@@ -9,8 +9,8 @@ import (
 
 // serviceState holds the timers for the backends of one Service.
 type serviceState struct {
-	timeout       *time.Duration // the drain timeout; nil without the annotation
-	trackingSince time.Time      // when startTracking ran; the drain timeout of unknown backends starts here
+	drainTimeout  *time.Duration // the drain timeout; nil without the annotation
+	trackingSince time.Time      // when startDrainTracking ran; the drain timeout of unknown backends starts here
 	// ownFrontends and newFrontends decide who owns a connection to an unknown backend, which is one that is neither
 	// active nor draining. At ownFrontends, such a connection belongs to this Service.
 	ownFrontends []model.Frontend
@@ -18,25 +18,25 @@ type serviceState struct {
 	// belongs to a deleted Service that had the address before. The first sweep clears the list.
 	newFrontends     []model.Frontend
 	timeoutChangedAt time.Time
-	active           map[model.BackendKey]*model.Backend // backends that get new connections
-	draining         map[model.BackendKey]backendTimer   // backends that no longer get new connections
-	down             map[model.BackendKey]backendTimer   // TCP: not serving, or removed while the node was suspect
-	stalled          map[model.BackendKey]backendTimer   // UDP and SCTP: avoided because the node misses heartbeats
+	activeBackends   map[model.BackendKey]*model.Backend // backends that get new connections
+	drainingBackends map[model.BackendKey]backendTimer   // backends that no longer get new connections
+	downBackends     map[model.BackendKey]backendTimer   // TCP: not serving, or removed while the node was suspect
+	stalledBackends  map[model.BackendKey]backendTimer   // UDP and SCTP: avoided because the node misses heartbeats
 	stallGracePeriod time.Duration
 	sweptAt          time.Time // connections that were due before this time have been closed
 }
 
-// startTracking runs when a Service is first seen with a drain timeout. It starts the timer for unknown backends, which
+// startDrainTracking runs when a Service is first seen with a drain timeout. It starts the timer for unknown backends, which
 // were removed before the annotation was added or before this process started.
 //
 // It also decides at which frontends the connections to unknown backends belong to this Service. Conntrack does not
 // record that, and an address may still have connections from its previous Service.
-func (s *serviceState) startTracking(change model.ServiceChange, atStartup bool, now time.Time) {
+func (s *serviceState) startDrainTracking(change model.ServiceChange, atStartup bool, now time.Time) {
 	s.trackingSince = now
-	s.draining = map[model.BackendKey]backendTimer{}
-	s.active = map[model.BackendKey]*model.Backend{}
+	s.drainingBackends = map[model.BackendKey]backendTimer{}
+	s.activeBackends = map[model.BackendKey]*model.Backend{}
 	for backend := range change.New.AllBackends() {
-		s.active[backend.Key()] = backend
+		s.activeBackends[backend.Key()] = backend
 	}
 
 	s.ownFrontends = nil
@@ -58,41 +58,41 @@ func (s *serviceState) startTracking(change model.ServiceChange, atStartup bool,
 	}
 }
 
-// updateDraining starts the drain timer of each backend that has become inactive, and stops it for each active backend.
-func (s *serviceState) updateDraining(svc *model.Service, node *model.Node, now time.Time) {
+// updateDrainingBackends starts the drain timer of each backend that has become inactive, and stops it for each active backend.
+func (s *serviceState) updateDrainingBackends(svc *model.Service, node *model.Node, now time.Time) {
 	// Without the annotation, nothing is drained.
 	if svc.DrainTimeout == nil {
-		s.timeout = nil
-		s.active = nil
-		s.draining = nil
+		s.drainTimeout = nil
+		s.activeBackends = nil
+		s.drainingBackends = nil
 		s.newFrontends = nil
 		return
 	}
-	if s.timeout == nil || *s.timeout != *svc.DrainTimeout {
+	if s.drainTimeout == nil || *s.drainTimeout != *svc.DrainTimeout {
 		s.timeoutChangedAt = now
 	}
 
 	// Backends that were active at the last update, and no longer are, start draining now.
 	active := svc.ActiveBackends(node)
-	for key, backend := range s.active {
+	for key, backend := range s.activeBackends {
 		if active[key] == nil {
-			s.draining[key] = backendTimer{since: now, pod: backend.Pod}
+			s.drainingBackends[key] = backendTimer{since: now, pod: backend.Pod}
 		}
 	}
 	for key := range active {
-		delete(s.draining, key)
+		delete(s.drainingBackends, key)
 	}
 
-	s.timeout = svc.DrainTimeout
-	s.active = active
+	s.drainTimeout = svc.DrainTimeout
+	s.activeBackends = active
 }
 
-// updateDown updates s.down, the TCP backends that are not serving. Removed backends stay in s.down too, because a
+// updateDownBackends updates s.down, the TCP backends that are not serving. Removed backends stay in s.down too, because a
 // database operator may move its label to another pod before the node is confirmed dead.
-func (s *serviceState) updateDown(change model.ServiceChange, suspects suspectNodes, now time.Time) {
+func (s *serviceState) updateDownBackends(change model.ServiceChange, suspects suspectNodes, now time.Time) {
 	// First mark as removed every old backend that was down or on a suspect node. The loops below correct this for the
 	// backends that still exist.
-	if change.Old != nil && (len(suspects) > 0 || len(s.down) > 0) {
+	if change.Old != nil && (len(suspects) > 0 || len(s.downBackends) > 0) {
 		for backend := range change.Old.AllBackends() {
 			_, isSuspect := suspects[backend.NodeName]
 			if isSuspect || isDown(backend) {
@@ -109,8 +109,8 @@ func (s *serviceState) updateDown(change model.ServiceChange, suspects suspectNo
 
 	// Serving backends are not down. This is a separate pass, so that serving wins if an address is listed twice.
 	for backend := range change.New.AllBackends() {
-		if !isDown(backend) && len(s.down) > 0 {
-			delete(s.down, backend.Key())
+		if !isDown(backend) && len(s.downBackends) > 0 {
+			delete(s.downBackends, backend.Key())
 		}
 	}
 }
@@ -121,29 +121,29 @@ func (s *serviceState) markDown(backend *model.Backend, timer backendTimer) {
 	if backend.Protocol != model.TCP || backend.NodeName == "" {
 		return
 	}
-	if s.down == nil {
-		s.down = map[model.BackendKey]backendTimer{}
+	if s.downBackends == nil {
+		s.downBackends = map[model.BackendKey]backendTimer{}
 	}
 
 	timer.pod = backend.Pod
 	timer.node = backend.NodeName
-	if previous := s.down[backend.Key()]; previous.node == timer.node {
+	if previous := s.downBackends[backend.Key()]; previous.node == timer.node {
 		timer.since = previous.since
 	}
-	s.down[backend.Key()] = timer
+	s.downBackends[backend.Key()] = timer
 }
 
-// updateStalled tracks the UDP and SCTP backends that new flows avoid because their node misses heartbeats. The clients
+// updateStalledBackends tracks the UDP and SCTP backends that new flows avoid because their node misses heartbeats. The clients
 // of existing flows would never notice the failure by themselves.
-func (s *serviceState) updateStalled(svc *model.Service, node *model.Node, now time.Time) {
-	previouslyStalled := s.stalled
-	s.stalled = nil
+func (s *serviceState) updateStalledBackends(svc *model.Service, node *model.Node, now time.Time) {
+	previouslyStalled := s.stalledBackends
+	s.stalledBackends = nil
 	s.stallGracePeriod = svc.StallGracePeriod()
 	if len(svc.DeadNodes) == 0 {
 		return
 	}
 
-	s.stalled = map[model.BackendKey]backendTimer{}
+	s.stalledBackends = map[model.BackendKey]backendTimer{}
 	isAvoided := svc.DeadNodeFilter(node, svc.AllBackends())
 	for backend := range svc.AllBackends() {
 		if backend.Protocol == model.TCP || !isAvoided(backend) {
@@ -154,30 +154,30 @@ func (s *serviceState) updateStalled(svc *model.Service, node *model.Node, now t
 		if previous := previouslyStalled[backend.Key()]; previous.node == timer.node {
 			timer.since = previous.since // already stalled, so the timer keeps running
 		}
-		s.stalled[backend.Key()] = timer
+		s.stalledBackends[backend.Key()] = timer
 	}
 }
 
-// drainTimeoutClose returns when the connections to a draining backend reach the drain timeout. That is never before
+// closeTimeForDraining returns when the connections to a draining backend reach the drain timeout. That is never before
 // the timeout was last changed.
-func (s *serviceState) drainTimeoutClose(timer backendTimer) model.ScheduledClose {
-	at := laterOf(timer.since.Add(*s.timeout), s.timeoutChangedAt)
+func (s *serviceState) closeTimeForDraining(timer backendTimer) model.ScheduledClose {
+	at := laterOf(timer.since.Add(*s.drainTimeout), s.timeoutChangedAt)
 	return model.ScheduledClose{Reason: model.CloseDrainTimeout, At: at, Pod: timer.pod}
 }
 
-// unknownBackendClose returns when the connections to unknown backends reach the drain timeout.
-func (s *serviceState) unknownBackendClose() model.ScheduledClose {
-	return s.drainTimeoutClose(backendTimer{since: s.trackingSince})
+// closeTimeForUnknownBackends returns when the connections to unknown backends reach the drain timeout.
+func (s *serviceState) closeTimeForUnknownBackends() model.ScheduledClose {
+	return s.closeTimeForDraining(backendTimer{since: s.trackingSince})
 }
 
 // isUnknownBackend reports whether the Service has a drain timeout, and the backend is neither active nor draining. s
 // may be nil.
 func (s *serviceState) isUnknownBackend(key model.BackendKey) bool {
-	if s == nil || s.timeout == nil {
+	if s == nil || s.drainTimeout == nil {
 		return false
 	}
-	_, isDraining := s.draining[key]
-	return s.active[key] == nil && !isDraining
+	_, isDraining := s.drainingBackends[key]
+	return s.activeBackends[key] == nil && !isDraining
 }
 
 // backendTimer records since when a backend has been draining, down or stalled.

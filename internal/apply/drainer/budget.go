@@ -10,16 +10,16 @@ import (
 // docs/guides/draining.md states these numbers.
 const (
 	namespaceCostFactor = 25 // one namespace may use 4% of a CPU
-	namespaceBurst      = time.Second
+	namespaceCPUBurst   = time.Second
 	totalCostFactor     = 10 // all namespaces together may use 10% of a CPU
-	totalBurst          = 4 * time.Second
+	totalCPUBurst       = 4 * time.Second
 )
 
 // cpuBudget limits the CPU time that conntrack listings use, per namespace and in total. It stores each debt as the
 // time at which the debt will be paid off.
 type cpuBudget struct {
-	totalPaidAt       time.Time
-	paidAtByNamespace map[string]time.Time // only the namespaces that have a debt
+	totalDebtPaidAt     time.Time
+	namespaceDebtPaidAt map[string]time.Time // only the namespaces that have a debt
 }
 
 // remainingDebt returns the CPU time that is still owed, for a debt that will be paid off at paidAt.
@@ -46,7 +46,7 @@ const (
 
 // laneOf returns laneLight for a namespace that has used less than half of its burst, and laneHeavy otherwise.
 func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
-	if remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor) < namespaceBurst/2 {
+	if remainingDebt(b.namespaceDebtPaidAt[namespace], now, namespaceCostFactor) < namespaceCPUBurst/2 {
 		return laneLight
 	}
 	return laneHeavy
@@ -55,22 +55,22 @@ func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
 // allowsListing reports whether a namespace may trigger a listing now. Half of the total burst is reserved for the
 // light lane, so that a failover does not wait even if labels flap in many other namespaces.
 func (b *cpuBudget) allowsListing(namespace string, now time.Time) bool {
-	totalDebt := remainingDebt(b.totalPaidAt, now, totalCostFactor)
+	totalDebt := remainingDebt(b.totalDebtPaidAt, now, totalCostFactor)
 	if b.laneOf(namespace, now) == laneLight {
-		return totalDebt <= totalBurst
+		return totalDebt <= totalCPUBurst
 	}
 
-	namespaceDebt := remainingDebt(b.paidAtByNamespace[namespace], now, namespaceCostFactor)
-	return namespaceDebt <= namespaceBurst && totalDebt <= totalBurst/2
+	namespaceDebt := remainingDebt(b.namespaceDebtPaidAt[namespace], now, namespaceCostFactor)
+	return namespaceDebt <= namespaceCPUBurst && totalDebt <= totalCPUBurst/2
 }
 
 // chargeListing records the CPU time that a listing has used. Each namespace that triggered it pays the full cost,
 // because the kernel walks all flows regardless of how many namespaces are involved.
 func (b *cpuBudget) chargeListing(namespaces map[string]bool, cost time.Duration, now time.Time) {
-	maps.DeleteFunc(b.paidAtByNamespace, func(_ string, paidAt time.Time) bool { return paidAt.Before(now) })
+	maps.DeleteFunc(b.namespaceDebtPaidAt, func(_ string, paidAt time.Time) bool { return paidAt.Before(now) })
 
-	b.totalPaidAt = addDebt(b.totalPaidAt, now, cost, totalCostFactor)
+	b.totalDebtPaidAt = addDebt(b.totalDebtPaidAt, now, cost, totalCostFactor)
 	for name := range namespaces {
-		b.paidAtByNamespace[name] = addDebt(b.paidAtByNamespace[name], now, cost, namespaceCostFactor)
+		b.namespaceDebtPaidAt[name] = addDebt(b.namespaceDebtPaidAt[name], now, cost, namespaceCostFactor)
 	}
 }

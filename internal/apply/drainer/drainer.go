@@ -57,7 +57,7 @@ type Drainer struct {
 
 	mu                 sync.Mutex
 	timers             *drain.Timers
-	isHeld             func(model.ServiceName) bool // from the last call to Publish
+	isUnprogrammed     func(model.ServiceName) bool // from the last call to Publish
 	roundPublished     chan struct{}                // closed when the current round reaches Publish; nil between rounds
 	budget             cpuBudget
 	laneBusy           [laneCount]bool    // the lane is listing connections
@@ -74,7 +74,7 @@ func New(cfg Config) *Drainer {
 		measureCPU:         cputime.Measure,
 		timers:             drain.NewTimers(cfg.KeepDeadNodeConns),
 		sweepingNamespaces: map[string]bool{},
-		budget:             cpuBudget{paidAtByNamespace: map[string]time.Time{}},
+		budget:             cpuBudget{namespaceDebtPaidAt: map[string]time.Time{}},
 	}
 }
 
@@ -97,7 +97,7 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	// Let the sweeps continue that have been waiting for this round since Withdraw.
 	close(d.roundPublished)
 	d.roundPublished = nil
-	d.isHeld = held
+	d.isUnprogrammed = held
 
 	oldDeadline := d.timers.NextDeadline()
 	d.timers.Update(next, time.Now())

@@ -29,9 +29,9 @@ type sweep struct {
 	namespaces map[string]bool // the namespaces that triggered the sweep
 	node       *model.Node
 
-	dueByTable [][]model.Connection // indexed like Config.Tables
-	inherited  []model.Connection   // connections that are older than their Service
-	err        error                // errors from listing the tables
+	dueByTable     [][]model.Connection // indexed like Config.Tables
+	inheritedConns []model.Connection   // connections that are older than their Service
+	listErr        error                // errors from listing the tables
 }
 
 // Run closes connections as they become due. It returns nil once ctx is canceled. Sweeps run in the background, so that
@@ -126,7 +126,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 		s.namespaces[namespace] = true
 		return true
 	}
-	s.services = d.timers.DueServices(s.cutoff, d.isHeld, admit)
+	s.services = d.timers.DueServices(s.cutoff, d.isUnprogrammed, admit)
 
 	if len(s.services) == 0 {
 		if !postponed {
@@ -149,11 +149,11 @@ func (d *Drainer) listConnections(s *sweep) {
 			if d.ScheduledClose(conn).IsDue(s.cutoff) {
 				due = append(due, conn)
 			} else if d.predatesService(conn) {
-				s.inherited = append(s.inherited, conn)
+				s.inheritedConns = append(s.inheritedConns, conn)
 			}
 		})
 		s.dueByTable = append(s.dueByTable, due)
-		s.err = errors.Join(s.err, err)
+		s.listErr = errors.Join(s.listErr, err)
 	}
 }
 
@@ -173,11 +173,11 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 
 	// Skip the Services whose programming has failed since the sweep began.
 	d.mu.Lock()
-	isHeld := d.isHeld
+	isUnprogrammed := d.isUnprogrammed
 	d.mu.Unlock()
-	maps.DeleteFunc(s.services, func(name model.ServiceName, _ *model.Service) bool { return isHeld(name) })
+	maps.DeleteFunc(s.services, func(name model.ServiceName, _ *model.Service) bool { return isUnprogrammed(name) })
 
-	err := s.err
+	err := s.listErr
 	for i, table := range d.cfg.Tables {
 		closeErr := d.closeDue(table, s.dueByTable[i], s)
 		err = errors.Join(err, closeErr)
@@ -247,7 +247,7 @@ func (d *Drainer) closeDue(table ConnTable, listed []model.Connection, s *sweep)
 // open.
 func (d *Drainer) recordInherited(s *sweep) {
 	// The Services may have changed since the listing, so check each connection again.
-	inherited := slices.DeleteFunc(s.inherited, func(conn model.Connection) bool {
+	inherited := slices.DeleteFunc(s.inheritedConns, func(conn model.Connection) bool {
 		return s.services[conn.Service] == nil || !d.predatesService(conn)
 	})
 	if len(inherited) == 0 {

@@ -37,10 +37,10 @@ func (b *Board) SetBGPSessionSource(node string, sessions func() []BGPSession) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if b.sessionSources == nil {
-		b.sessionSources = map[string]func() []BGPSession{}
+	if b.bgpSessionSources == nil {
+		b.bgpSessionSources = map[string]func() []BGPSession{}
 	}
-	b.sessionSources[node] = sessions
+	b.bgpSessionSources[node] = sessions
 }
 
 // BGPSessions returns the BGP sessions of all nodes, sorted by node and peer.
@@ -49,7 +49,7 @@ func (b *Board) BGPSessions() []BGPSession {
 	defer b.mu.Unlock()
 
 	var sessions []BGPSession
-	for _, source := range b.sessionSources {
+	for _, source := range b.bgpSessionSources {
 		sessions = append(sessions, source()...)
 	}
 

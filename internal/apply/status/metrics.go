@@ -3,13 +3,13 @@ package status
 import "github.com/prometheus/client_golang/prometheus"
 
 var (
-	appliedDesc = prometheus.NewDesc("minato_applied_revision",
+	appliedRevisionDesc = prometheus.NewDesc("minato_applied_revision",
 		"Newest revision of the Services that the component has reached in full.", []string{"component"}, nil)
-	seenDesc = prometheus.NewDesc("minato_seen_revision",
+	seenRevisionDesc = prometheus.NewDesc("minato_seen_revision",
 		"Newest revision of the Services that the component has tried.", []string{"component"}, nil)
-	failingDesc = prometheus.NewDesc("minato_failures_in_a_row",
+	failureCountDesc = prometheus.NewDesc("minato_failures_in_a_row",
 		"Attempts since the component last reached a revision; 0: the last one did.", []string{"component"}, nil)
-	sinceDesc = prometheus.NewDesc("minato_state_since_timestamp_seconds",
+	stateSinceDesc = prometheus.NewDesc("minato_state_since_timestamp_seconds",
 		"Since when the component is at its revision, or fails.", []string{"component"}, nil)
 )
 
@@ -25,7 +25,7 @@ type nodeCollector struct {
 }
 
 func (nodeCollector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{appliedDesc, seenDesc, failingDesc, sinceDesc} {
+	for _, d := range []*prometheus.Desc{appliedRevisionDesc, seenRevisionDesc, failureCountDesc, stateSinceDesc} {
 		out <- d
 	}
 }
@@ -39,11 +39,11 @@ func (c nodeCollector) Collect(out chan<- prometheus.Metric) {
 		if entry.Node != c.node {
 			continue
 		}
-		sendGauge(appliedDesc, float64(entry.Applied), entry.Component)
-		sendGauge(seenDesc, float64(entry.Seen), entry.Component)
-		sendGauge(failingDesc, float64(entry.Failures), entry.Component)
+		sendGauge(appliedRevisionDesc, float64(entry.Applied), entry.Component)
+		sendGauge(seenRevisionDesc, float64(entry.Seen), entry.Component)
+		sendGauge(failureCountDesc, float64(entry.Failures), entry.Component)
 		if !entry.Since.IsZero() {
-			sendGauge(sinceDesc, float64(entry.Since.UnixNano())/1e9, entry.Component)
+			sendGauge(stateSinceDesc, float64(entry.Since.UnixNano())/1e9, entry.Component)
 		}
 	}
 }

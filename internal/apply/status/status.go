@@ -36,7 +36,7 @@ type Board struct {
 	changed        chan struct{} // created by Wait; closed and cleared when an entry is updated
 
 	findingsByObserver map[string][]Observation
-	sessionSources     map[string]func() []BGPSession // by node name
+	bgpSessionSources  map[string]func() []BGPSession // by node name
 }
 
 type entryKey struct{ node, component string }

@@ -23,23 +23,23 @@ type PolicyBuilder struct {
 // grant allows one port between two sets of pods, or between pods and an address range. Its strings are YAML fragments.
 type grant struct {
 	grantScope
-	subjects, peers yamlSelector // the pods to which the policy applies, and the pods in its rule
-	rule            model.PolicyRule
+	policyPods, peerPods yamlSelector // the pods to which the policy applies, and the pods in its rule
+	rule                 model.PolicyRule
 }
 
 // grantScope holds the fields in which two grants must be equal before one can make the other redundant.
 type grantScope struct {
-	direction       Direction
-	namespace, port string
-	peerLocation    string // the peer's ipBlock or namespaceSelector; empty for pods in the same namespace
-	peersArePods    bool
+	direction           Direction
+	namespace, portYAML string
+	peerLocationYAML    string // the peer's ipBlock or namespaceSelector; empty for pods in the same namespace
+	peersArePods        bool
 }
 
 // Add records a rule that allows a connection which was denied in direction d.
 //
 // others holds the labels of pods in the client's namespace that must not gain access. If no selector can distinguish
 // one of them from the client, Add returns its index and adds nothing. Otherwise it returns -1.
-func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (twin int) {
+func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (indistinguishable int) {
 	subject, peer := d.Endpoints(c)
 
 	// Find a policy that already isolates the pod. The new policy must stay within that policy's selector, because
@@ -50,9 +50,9 @@ func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	}
 	isolating := denied.Policies[i]
 
-	exclusions, twin := excludeOtherPods(c.From.Pod, others)
-	if twin >= 0 {
-		return twin
+	exclusions, indistinguishable := excludeOtherPods(c.From.Pod, others)
+	if indistinguishable >= 0 {
+		return indistinguishable
 	}
 
 	// The exclusions narrow down the client, which is the subject of an egress policy and the peer of an ingress policy.
@@ -67,9 +67,9 @@ func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		grantScope: grantScope{
 			direction: d,
 			namespace: cmp.Or(isolating.Namespace, subject.Pod.Namespace),
-			port:      fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String())),
+			portYAML:  fmt.Sprintf("{port: %d, protocol: %s}", c.Port, strings.ToUpper(c.Protocol.String())),
 		},
-		subjects: newYAMLSelector(subject.Pod.Labels, slices.Concat(isolating.Pods, subjectExclusions)),
+		policyPods: newYAMLSelector(subject.Pod.Labels, slices.Concat(isolating.Pods, subjectExclusions)),
 		rule: model.PolicyRule{
 			Ports: []model.PolicyPort{{Protocol: c.Protocol, First: c.Port, Last: c.Port}},
 		},
@@ -79,14 +79,14 @@ func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	if b.grants == nil {
 		b.grants = map[string]grant{}
 	}
-	key := fmt.Sprint(g.grantScope, g.subjects, g.peers)
+	key := fmt.Sprint(g.grantScope, g.policyPods, g.peerPods)
 	b.grants[key] = g
 	return -1
 }
 
 // excludeOtherPods returns extra requirements, so that a selector for client matches none of the pods with the labels
 // in others. If one of those pods cannot be excluded, twin is its index. Otherwise twin is -1.
-func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, twin int) {
+func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, indistinguishable int) {
 	isClientLabel := func(key string) bool {
 		_, ok := client.Labels.Known[key]
 		return ok
@@ -113,22 +113,22 @@ func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, 
 // address.
 func (g *grant) setPeer(peer Endpoint, exclusions model.Selector) {
 	if peer.Pod == nil {
-		g.peerLocation = fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
+		g.peerLocationYAML = fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
 		if !peer.Addrs.IsSingleIP() {
-			g.peerLocation += " # the address is not known: narrow this range"
+			g.peerLocationYAML += " # the address is not known: narrow this range"
 		}
 		g.rule.Peers = []model.PolicyPeer{{CIDR: peer.Addrs}}
 		return
 	}
 
 	g.peersArePods = true
-	g.peers = newYAMLSelector(peer.Pod.Labels, exclusions)
-	rulePeer := model.PolicyPeer{Pods: g.peers.Selector}
+	g.peerPods = newYAMLSelector(peer.Pod.Labels, exclusions)
+	rulePeer := model.PolicyPeer{Pods: g.peerPods.Selector}
 
 	// A pod in another namespace also needs a namespaceSelector. Keep the rule and its YAML form in step.
 	if namespace := peer.Pod.Namespace; namespace != g.namespace {
 		rulePeer.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{namespace}}}
-		g.peerLocation = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(namespace))
+		g.peerLocationYAML = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(namespace))
 	}
 	g.rule.Peers = []model.PolicyPeer{rulePeer}
 }
@@ -140,7 +140,7 @@ func (b *PolicyBuilder) Policies() (policies []model.NetworkPolicy) {
 		policies = append(policies, model.NetworkPolicy{
 			Namespace:    g.namespace,
 			Name:         "allow-" + string(g.direction),
-			Pods:         g.subjects.Selector,
+			Pods:         g.policyPods.Selector,
 			Ingress:      g.direction == Ingress,
 			Egress:       g.direction == Egress,
 			IngressRules: rules,
@@ -157,7 +157,7 @@ func (b *PolicyBuilder) isRedundant(key string) bool {
 		if otherKey == key || other.grantScope != g.grantScope {
 			continue
 		}
-		if other.subjects.covers(g.subjects) && other.peers.covers(g.peers) {
+		if other.policyPods.covers(g.policyPods) && other.peerPods.covers(g.peerPods) {
 			return true
 		}
 	}
@@ -181,17 +181,17 @@ func (b *PolicyBuilder) YAML() string {
 		}
 
 		g := b.grants[key]
-		peer := g.peerLocation
+		peer := g.peerLocationYAML
 		if g.peersArePods {
 			// The podSelector goes on its own line of the same list item, indented to fit policyYAML.
-			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peers.String())
+			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peerPods.String())
 		}
 
-		policy := policyKey{direction: g.direction, namespace: g.namespace, podSelector: g.subjects.String()}
+		policy := policyKey{direction: g.direction, namespace: g.namespace, podSelector: g.policyPods.String()}
 		if rulesByPolicy[policy] == nil {
 			rulesByPolicy[policy] = map[string][]string{}
 		}
-		rulesByPolicy[policy][peer] = append(rulesByPolicy[policy][peer], g.port)
+		rulesByPolicy[policy][peer] = append(rulesByPolicy[policy][peer], g.portYAML)
 	}
 
 	var documents []string

@@ -38,8 +38,8 @@ func (e Entities) matchEntity(entity model.Entity) Tristate {
 	return Unknown
 }
 
-// unobservedName replaces Endpoint.Name if Cilium has not seen the DNS lookup. It matches no FQDN pattern.
-const unobservedName = "."
+// nameUnknownToCilium replaces Endpoint.Name if Cilium has not seen the DNS lookup. It matches no FQDN pattern.
+const nameUnknownToCilium = "."
 
 // matchesName reports whether the endpoint's DNS name matches a toFQDNs pattern. The empty pattern always matches.
 func (e Endpoint) matchesName(pattern string) Tristate {
@@ -48,7 +48,7 @@ func (e Endpoint) matchesName(pattern string) Tristate {
 		return Yes
 	case e.Name == "":
 		return Unknown
-	case e.Name == unobservedName:
+	case e.Name == nameUnknownToCilium:
 		return No
 	}
 	return MatchFQDN(pattern, e.Name)

@@ -66,7 +66,7 @@ func (c Connection) kubeRouterAllows(
 		})
 
 		// The peer matches only through an ipBlock, and a more specific except range contains it.
-		if peerMatch == Yes && selectorMatch == No && peer.isShadowedByExcept(rule.Peers) {
+		if peerMatch == Yes && selectorMatch == No && peer.isLongestMatchAnException(rule.Peers) {
 			peerMatch = No
 			why = "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
 		}
@@ -144,9 +144,9 @@ func (c Connection) hasOnlyUnresolvedPorts(
 	return true
 }
 
-// isShadowedByExcept reports whether the longest prefix in peers that contains the endpoint's address is an "except"
+// isLongestMatchAnException reports whether the longest prefix in peers that contains the endpoint's address is an "except"
 // range rather than the CIDR of an ipBlock.
-func (e Endpoint) isShadowedByExcept(peers []model.PolicyPeer) bool {
+func (e Endpoint) isLongestMatchAnException(peers []model.PolicyPeer) bool {
 	shadowed := false
 	longestBits := -1
 	for _, peer := range peers {

@@ -92,8 +92,8 @@ type Labels struct {
 	Product string
 }
 
-// selectsOtherProduct reports whether a requirement is about an application other than l.Product.
-func (l Labels) selectsOtherProduct(r model.Requirement) bool {
+// selectsOtherApp reports whether a requirement is about an application other than l.Product.
+func (l Labels) selectsOtherApp(r model.Requirement) bool {
 	if l.Product == "" || len(r.Values) == 0 || isPseudoLabel(r.Key) {
 		return false
 	}
@@ -131,7 +131,7 @@ func (l Labels) matchRequirement(r model.Requirement) Tristate {
 
 	_, hasLabel := l.Known[r.Key]
 	knownAbsent := l.Complete && !isPseudoLabel(r.Key)
-	if hasLabel || knownAbsent || l.selectsOtherProduct(r) {
+	if hasLabel || knownAbsent || l.selectsOtherApp(r) {
 		return FromBool(selector.Matches(l.Known))
 	}
 	return Unknown
@@ -300,7 +300,7 @@ type Decision struct {
 func Decide(policies []model.NetworkPolicy, d Direction, c Connection) Decision {
 	// Cilium can match an external server by name only if it has seen the client's DNS lookup.
 	if d == Egress && c.To.Entities.World != No && !ProxiesDNS(policies, c.From) {
-		c.To.Name = unobservedName
+		c.To.Name = nameUnknownToCilium
 	}
 	return decideWith(policies, d, c, func(p model.NetworkPolicy) Tristate { return c.allowedBy(p, d) })
 }

@@ -44,8 +44,8 @@ func (l Labels) stableLabels() map[string]string {
 func (l Labels) HasStableLabel() bool { return len(l.stableLabels()) > 0 }
 
 // MaySelect reports whether a policy that is generated for these labels would also select a pod with the labels others.
-func (l Labels) MaySelect(others map[string]string) bool {
-	return newYAMLSelector(l, nil).Matches(others)
+func (l Labels) MaySelect(podLabels map[string]string) bool {
+	return newYAMLSelector(l, nil).Matches(podLabels)
 }
 
 // newYAMLSelector returns a selector for the pods that have all stable labels of l and meet the extra requirements.

@@ -62,7 +62,7 @@ const MainFile = "Corefile"
 // blocks even if the Corefile does not import them, as clusters with a coredns-custom ConfigMap expect.
 func Parse(text string, files map[string]string) (*Tree, error) {
 	p := &parser{files: files, snippets: map[string][]token{}}
-	p.push(lex(MainFile, text))
+	p.pushTokens(lex(MainFile, text))
 	if err := p.parseServerBlocks(); err != nil {
 		return nil, err
 	}
@@ -106,11 +106,11 @@ func FirstEnvVar(words ...string) string {
 }
 
 type parser struct {
-	files     map[string]string
-	snippets  map[string][]token
-	pending   []token // a stack: the next token is the last element
-	lastTaken token
-	tree      Tree
+	files         map[string]string
+	snippets      map[string][]token
+	pendingTokens []token // a stack: the next token is the last element
+	lastTaken     token
+	tree          Tree
 
 	importCount, importedWords int // running totals, for the limits on imports
 }
@@ -118,12 +118,12 @@ type parser struct {
 // parseServerBlocks reads server blocks and snippets up to the end.
 func (p *parser) parseServerBlocks() error {
 	for {
-		t, ok, err := p.startLine()
+		t, ok, err := p.peekLineStart()
 		switch {
 		case !ok: // the end of the text, or an invalid import
 			return err
-		case t.text == "}" && len(p.pending) == 1 && len(p.tree.Servers) > 0:
-			p.take() // CoreDNS reads a surplus } at the very end as a zone name, so tolerate it
+		case t.text == "}" && len(p.pendingTokens) == 1 && len(p.tree.Servers) > 0:
+			p.takeToken() // CoreDNS reads a surplus } at the very end as a zone name, so tolerate it
 		case t.text == "}":
 			return t.Errorf("unexpected }: it closes no block")
 		default:
@@ -144,7 +144,7 @@ func (p *parser) parseServerBlock(block *Line) error {
 	t, hasMore := p.peek()
 	hasBraces := hasMore && t.text == "{"
 	if hasBraces {
-		p.take()
+		p.takeToken()
 	}
 
 	zones := strings.Join(block.Words, " ")
@@ -185,7 +185,7 @@ func (p *parser) parseZones(block *Line) error {
 
 		// Take the zone, and remember for the next iteration whether a comma follows it.
 		var zone string
-		zone, afterComma = strings.CutSuffix(p.take().text, ",")
+		zone, afterComma = strings.CutSuffix(p.takeToken().text, ",")
 		if zone != "" {
 			block.Words = append(block.Words, zone)
 		}
@@ -200,8 +200,8 @@ func (p *parser) parseSnippet(block *Line, name string) error {
 
 	// Collect the tokens up to the matching }, without interpreting them.
 	var tokens []token
-	for depth := 1; len(p.pending) > 0; {
-		t := p.take()
+	for depth := 1; len(p.pendingTokens) > 0; {
+		t := p.takeToken()
 		switch t.text {
 		case "{":
 			depth++
@@ -224,18 +224,18 @@ const maxDepth = 16
 // found the brace. depth is 0 for the directives of a server block.
 func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 	for {
-		t, ok, err := p.startLine()
+		t, ok, err := p.peekLineStart()
 		switch {
 		case !ok:
 			return false, err
 		case t.text == "}":
-			p.take()
+			p.takeToken()
 			return true, nil
 		case t.text == "{":
 			return false, t.Errorf("unexpected {: it must be on the line of its directive")
 		}
 
-		l := &Line{Position: t.Position, Words: []string{p.take().text}}
+		l := &Line{Position: t.Position, Words: []string{p.takeToken().text}}
 		parent.Block = append(parent.Block, l)
 		if err := p.parseArguments(l, depth); err != nil {
 			return false, err
@@ -258,12 +258,12 @@ func (p *parser) parseArguments(line *Line, depth int) error {
 		case hadBlock:
 			return t.Errorf("unexpected %q after }: it must be on a line of its own", t.text)
 		case t.text != "{":
-			line.Words = append(line.Words, p.take().text)
+			line.Words = append(line.Words, p.takeToken().text)
 		case depth == maxDepth:
 			return t.Errorf("more than %d blocks are nested", maxDepth)
 		default:
 			// This { opens the line's own block.
-			p.take()
+			p.takeToken()
 			closed, err := p.parseBlock(line, depth+1)
 			hadBlock = true
 			if err != nil {

@@ -38,35 +38,35 @@ const (
 	maxImportedWords = 1 << 20
 )
 
-// push inserts tokens in front of the pending ones, as the start of a new line. p.pending is a stack, so they are
+// pushTokens inserts tokens in front of the pending ones, as the start of a new line. p.pending is a stack, so they are
 // appended in reverse.
-func (p *parser) push(tokens []token) {
+func (p *parser) pushTokens(tokens []token) {
 	for _, t := range slices.Backward(tokens) {
-		p.pending = append(p.pending, t)
+		p.pendingTokens = append(p.pendingTokens, t)
 	}
 	if len(tokens) > 0 {
-		p.pending[len(p.pending)-1].startsLine = true
+		p.pendingTokens[len(p.pendingTokens)-1].startsLine = true
 	}
 }
 
 // peek returns the next token; ok is false at the end.
 func (p *parser) peek() (t token, ok bool) {
-	if len(p.pending) == 0 {
+	if len(p.pendingTokens) == 0 {
 		return token{}, false
 	}
-	return p.pending[len(p.pending)-1], true
+	return p.pendingTokens[len(p.pendingTokens)-1], true
 }
 
-// take removes the next token, which must exist.
-func (p *parser) take() token {
-	p.lastTaken = p.pending[len(p.pending)-1]
-	p.pending = p.pending[:len(p.pending)-1]
+// takeToken removes the next token, which must exist.
+func (p *parser) takeToken() token {
+	p.lastTaken = p.pendingTokens[len(p.pendingTokens)-1]
+	p.pendingTokens = p.pendingTokens[:len(p.pendingTokens)-1]
 	return p.lastTaken
 }
 
-// startLine expands any imports at the current position, and returns the first token of the next line without taking
+// peekLineStart expands any imports at the current position, and returns the first token of the next line without taking
 // it. ok is false at the end of the text, and after an error.
-func (p *parser) startLine() (t token, ok bool, err error) {
+func (p *parser) peekLineStart() (t token, ok bool, err error) {
 	for {
 		t, ok = p.peek()
 		if !ok || t.text != "import" {
@@ -74,10 +74,10 @@ func (p *parser) startLine() (t token, ok bool, err error) {
 		}
 
 		// Consume the import line. Its content replaces it, and may start with another import.
-		p.take()
+		p.takeToken()
 		var args []string
 		for next, ok := p.peek(); ok && !next.startsLine; next, ok = p.peek() {
-			args = append(args, p.take().text)
+			args = append(args, p.takeToken().text)
 		}
 
 		if len(args) != 1 || args[0] == "" {
@@ -117,6 +117,6 @@ func (p *parser) expandImport(at Position, pattern string) error {
 			pattern, maxImports, maxImportedWords)
 	}
 
-	p.push(tokens)
+	p.pushTokens(tokens)
 	return nil
 }

@@ -13,9 +13,9 @@ import (
 
 // The limits for a configuration file. They still apply after YAML aliases are expanded.
 const (
-	maxSize   = 1 << 20 // the same as for a ConfigMap
-	maxValues = 10000   // per key
-	maxKeyLen = 100     // bytes
+	maxFileBytes    = 1 << 20 // the same as for a ConfigMap
+	maxValuesPerKey = 10000   // per key
+	maxKeyLen       = 100     // bytes
 )
 
 // Setting is one key of a file.
@@ -58,7 +58,7 @@ func Read(file string, set func(Setting) error) error {
 		return err
 	}
 
-	r := reader{file: file, set: set, keyLines: map[string]int{}}
+	r := reader{file: file, applySetting: set, keyLines: map[string]int{}}
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
 		var document yaml.Node
@@ -72,7 +72,7 @@ func Read(file string, set func(Setting) error) error {
 
 		// A document has exactly one top-level node, which is null if the document is empty.
 		if top := document.Content[0]; !isNull(top) {
-			if err := r.readMapping(top, topLevel); err != nil {
+			if err := r.readMapping(top, topLevelMapping); err != nil {
 				return err
 			}
 		}
@@ -82,18 +82,18 @@ func Read(file string, set func(Setting) error) error {
 // reader walks the YAML nodes of a file. It replaces the library's decoding, whose check for duplicate keys is
 // quadratic.
 type reader struct {
-	file       string
-	set        func(Setting) error
-	keyLines   map[string]int // the line on which each key was first set
-	valueBytes int            // the total size of all values so far
+	file         string
+	applySetting func(Setting) error
+	keyLines     map[string]int // the line on which each key was first set
+	valueBytes   int            // the total size of all values so far
 }
 
 // mappingKind says how a YAML mapping is used.
 type mappingKind int
 
 const (
-	topLevel mappingKind = iota
-	mergedIn             // with <<; keys that are already set keep their values
+	topLevelMapping mappingKind = iota
+	mergedMapping               // with <<; keys that are already set keep their values
 )
 
 // readMapping calls r.set for each key of a YAML mapping, and then reads the mappings that it merges with "<<". A
@@ -116,7 +116,7 @@ func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 			merges = append(merges, value)
 		case resolveAlias(key).Kind != yaml.ScalarNode || len(s.Name) > maxKeyLen:
 			return s.WrapError(errors.New("a key must be the name of a flag" + describeUnexpected(key)))
-		case duplicate && kind == topLevel:
+		case duplicate && kind == topLevelMapping:
 			return s.WrapError(fmt.Errorf("%s is already set in line %d; remove one of the two", s.Name, firstLine))
 		case !duplicate:
 			r.keyLines[s.Name] = s.Line
@@ -127,7 +127,7 @@ func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 	}
 
 	for _, m := range merges {
-		if err := r.readMapping(m, mergedIn); err != nil {
+		if err := r.readMapping(m, mergedMapping); err != nil {
 			return err
 		}
 	}
@@ -159,17 +159,17 @@ func (r *reader) readSetting(s Setting, value *yaml.Node) error {
 
 		// Enforce the limits, because aliases can repeat a value many times. Each comma counts as one more value.
 		count += 1 + strings.Count(text, ",")
-		if count > maxValues {
-			return fmt.Errorf("%s has more than %d values", s.Name, maxValues)
+		if count > maxValuesPerKey {
+			return fmt.Errorf("%s has more than %d values", s.Name, maxValuesPerKey)
 		}
 
 		r.valueBytes += len(text)
-		if r.valueBytes > maxSize {
+		if r.valueBytes > maxFileBytes {
 			return fmt.Errorf("with the aliases in %s, the values are larger than 1 MiB", s.Name)
 		}
 		s.Values = append(s.Values, text)
 	}
-	return r.set(s)
+	return r.applySetting(s)
 }
 
 func resolveAlias(n *yaml.Node) *yaml.Node {

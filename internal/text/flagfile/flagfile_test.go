@@ -108,8 +108,8 @@ func TestHugeInputsAreRefusedWithLittleMemory(t *testing.T) {
 	for want, content := range map[string]string{
 		"f.yaml is larger than 1 MiB":         strings.Repeat(keys.String(), 3),
 		"f.yaml:1: unknown0 is not":           keys.String(),
-		"f.yaml:1: a has more than 10000":     "a: [" + strings.Repeat("x,", maxValues+1) + "]",
-		"f.yaml:1: b has more than 10000":     "b: " + strings.Repeat("x,", maxValues+1),
+		"f.yaml:1: a has more than 10000":     "a: [" + strings.Repeat("x,", maxValuesPerKey+1) + "]",
+		"f.yaml:1: b has more than 10000":     "b: " + strings.Repeat("x,", maxValuesPerKey+1),
 		"f.yaml:2: with the aliases in b":     "a: &a " + long + "\nb: [" + strings.Repeat("*a,", 9000) + "]",
 		"f.yaml:1: a key must be the name of": "? " + long + "\n: 1",
 		"f.yaml:1: unknown is not":            "unknown: " + long,

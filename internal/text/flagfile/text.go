@@ -45,11 +45,11 @@ func readText(file string) ([]byte, error) {
 	}
 	defer f.Close()
 
-	text, err := io.ReadAll(io.LimitReader(f, maxSize+1))
+	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
-	if len(text) > maxSize {
+	if len(text) > maxFileBytes {
 		return nil, fmt.Errorf("%s is larger than 1 MiB, the limit of a configuration file", file)
 	}
 
@@ -92,7 +92,7 @@ func syntaxError(file string, text []byte, err error) error {
 	// Correct the line number. An error about an unknown anchor has none, so search for the alias.
 	if anchor := unknownAnchorRE.FindStringSubmatch(problem); anchor != nil {
 		line = 1 + slices.IndexFunc(lines, func(l string) bool { return strings.Contains(l, "*"+anchor[1]) })
-	} else if isZeroBasedError(problem) {
+	} else if hasZeroBasedLineNumber(problem) {
 		line++
 	}
 
@@ -105,8 +105,8 @@ func syntaxError(file string, text []byte, err error) error {
 	return &lineError{file, line, errors.New(problem)}
 }
 
-// isZeroBasedError reports whether the YAML parser counts lines from 0 for this message.
-func isZeroBasedError(problem string) bool {
+// hasZeroBasedLineNumber reports whether the YAML parser counts lines from 0 for this message.
+func hasZeroBasedLineNumber(problem string) bool {
 	rest, ok := strings.CutPrefix(problem, "did not find expected ")
 	if !ok {
 		return false

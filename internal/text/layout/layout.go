@@ -30,28 +30,28 @@ type Lines struct {
 }
 
 type row struct {
-	label    string
-	texts    []string // alternatives, the longest first
-	verbatim bool
+	label        string
+	alternatives []string // alternatives, the longest first
+	verbatim     bool
 }
 
 // Add adds a line for each text. Only the first one has the label. A line with an empty label continues the list
 // above it. Text between backticks is never wrapped, so that a command can be copied.
 func (l *Lines) Add(label string, texts ...string) {
 	for _, text := range texts {
-		l.rows = append(l.rows, row{label: label, texts: []string{text}})
+		l.rows = append(l.rows, row{label: label, alternatives: []string{text}})
 		label = ""
 	}
 }
 
 // AddFirstFit adds one line with the first text that needs no wrapping, or else with the last one.
 func (l *Lines) AddFirstFit(label, text string, shorter ...string) {
-	l.rows = append(l.rows, row{label: label, texts: append([]string{text}, shorter...)})
+	l.rows = append(l.rows, row{label: label, alternatives: append([]string{text}, shorter...)})
 }
 
 // AddVerbatim adds text without indentation or wrapping, such as YAML. An empty text gives an empty line.
 func (l *Lines) AddVerbatim(text string) {
-	l.rows = append(l.rows, row{texts: []string{strings.TrimSuffix(text, "\n")}, verbatim: true})
+	l.rows = append(l.rows, row{alternatives: []string{strings.TrimSuffix(text, "\n")}, verbatim: true})
 }
 
 // Flush prints the collected lines and forgets them. All texts start in one column, after the widest label. Lines that
@@ -65,7 +65,7 @@ func (l *Lines) Flush(w io.Writer) error {
 	var b strings.Builder
 	for i, r := range l.rows {
 		if r.verbatim {
-			b.WriteString(Escape(r.texts[0]) + "\n")
+			b.WriteString(Escape(r.alternatives[0]) + "\n")
 			continue
 		}
 
@@ -77,7 +77,7 @@ func (l *Lines) Flush(w io.Writer) error {
 
 		// Only the first line of a text has the label.
 		prefix := r.label + strings.Repeat(" ", column-Width(r.label))
-		for line := range strings.SplitSeq(Escape(l.firstFit(r.texts, column)), "\n") {
+		for line := range strings.SplitSeq(Escape(l.firstFit(r.alternatives, column)), "\n") {
 			b.WriteString(wrapText(prefix, line, indent, l.Width) + "\n")
 			prefix = strings.Repeat(" ", indent)
 		}

@@ -41,8 +41,8 @@ var (
 		`(?:[^\s;{}\\"'#\x60]|\\[^\s;{}]|\$\{\w+\})(?:[^\s;{}\\]|\\[^\s;{}]|\$\{\w+\})*)$`)
 	unescaper = strings.NewReplacer(backslashPlaceholder, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t", `\r`, "\r", `\n`, "\n")
 	// luaStringOrCommentRE matches Lua's strings and comments, in which nginx ignores braces.
-	luaStringOrCommentRE = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|--(?:[^\[\n][^\n]*)?\n`)
-	luaUnmatchedRE       = regexp.MustCompile(`["']|--|\[=*\[`)
+	luaStringOrCommentRE      = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|--(?:[^\[\n][^\n]*)?\n`)
+	luaStringOrCommentStartRE = regexp.MustCompile(`["']|--|\[=*\[`)
 )
 
 // Parse returns the directives of an nginx configuration. It rejects text that nginx and gonginx might read
@@ -67,12 +67,12 @@ func Parse(text string) ([]Directive, error) {
 	}
 
 	// gonginx skips what it does not expect, so check that its directives account for the whole text.
-	v := verifier{rest: text}
+	v := verifier{remainingText: text}
 	directives := v.verifyBlock(parsed.GetDirectives(), 0)
 	v.skipSpace()
-	if v.failed || v.rest != "" {
+	if v.failed || v.remainingText != "" {
 		// Report only the position, because the text itself may contain a credential.
-		before := strings.ReplaceAll(text[:len(text)-len(v.rest)], backslashPlaceholder, `\\`)
+		before := strings.ReplaceAll(text[:len(text)-len(v.remainingText)], backslashPlaceholder, `\\`)
 		column := len(before) - strings.LastIndexByte(before, '\n')
 		return nil, fmt.Errorf("its syntax is not clear in line %d, column %d", strings.Count(before, "\n")+1, column)
 	}
@@ -81,29 +81,29 @@ func Parse(text string) ([]Directive, error) {
 
 // verifier checks that the directives which gonginx found cover the whole text, token by token.
 type verifier struct {
-	rest   string // the text that is not checked yet; after a failure, it starts at the mismatch
-	failed bool
+	remainingText string // the text that is not checked yet; after a failure, it starts at the mismatch
+	failed        bool
 }
 
 // skipSpace skips white space and comments.
 func (v *verifier) skipSpace() {
 	for !v.failed {
-		v.rest = strings.TrimLeft(v.rest, " \t\r\n")
-		if !strings.HasPrefix(v.rest, "#") {
+		v.remainingText = strings.TrimLeft(v.remainingText, " \t\r\n")
+		if !strings.HasPrefix(v.remainingText, "#") {
 			return
 		}
-		_, v.rest, _ = strings.Cut(v.rest, "\n")
+		_, v.remainingText, _ = strings.Cut(v.remainingText, "\n")
 	}
 }
 
 // expectToken consumes token. It fails if the text continues with something else, or if valid is false.
 func (v *verifier) expectToken(token string, valid bool) {
 	v.skipSpace()
-	if v.failed || !valid || !strings.HasPrefix(v.rest, token) {
+	if v.failed || !valid || !strings.HasPrefix(v.remainingText, token) {
 		v.failed = true
 		return
 	}
-	v.rest = v.rest[len(token):]
+	v.remainingText = v.remainingText[len(token):]
 }
 
 // verifyWord consumes a name or an argument, and returns it without quotes and escapes. It sets v.failed if nginx might
@@ -122,7 +122,7 @@ func (v *verifier) verifyWord(written string) string {
 		written = written[1 : len(written)-1]
 		delimiters += ")"
 	}
-	v.failed = v.rest == "" || !strings.Contains(delimiters, v.rest[:1])
+	v.failed = v.remainingText == "" || !strings.Contains(delimiters, v.remainingText[:1])
 	return unescaper.Replace(written)
 }
 
@@ -156,8 +156,8 @@ func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directive
 
 		// Extra semicolons are empty directives, which hide nothing.
 		v.skipSpace()
-		for !v.failed && strings.HasPrefix(v.rest, ";") {
-			v.rest = v.rest[1:]
+		for !v.failed && strings.HasPrefix(v.remainingText, ";") {
+			v.remainingText = v.remainingText[1:]
 			v.skipSpace()
 		}
 
@@ -184,10 +184,10 @@ func (v *verifier) verifyLua(code string) string {
 	}
 
 	// A leftover quote, comment marker or long bracket means that a string or a comment was not recognized.
-	v.expectToken(code, depth == 0 && !luaUnmatchedRE.MatchString(codeOnly))
+	v.expectToken(code, depth == 0 && !luaStringOrCommentStartRE.MatchString(codeOnly))
 
 	// If the last line may have a comment, the closing brace must be on a later line, or it would be commented out.
-	after := strings.TrimLeft(v.rest, " \t\r")
+	after := strings.TrimLeft(v.remainingText, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
 	v.failed = v.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))
 	return code

@@ -15,9 +15,9 @@ import (
 
 const (
 	// MaxBacktracking limits the backtracking expressions of one host or snippet, because their timeouts add up.
-	MaxBacktracking    = 32
-	maxBacktrackingLen = 1000
-	matchTimeout       = 50 * time.Millisecond
+	MaxBacktracking        = 32
+	maxBacktrackingExprLen = 1000
+	matchTimeout           = 50 * time.Millisecond
 )
 
 var (
@@ -32,7 +32,7 @@ var incompatibleSyntaxRE = regexp.MustCompile(`-\[[^\]]*\]\]|\\[<>ceghijlmoquvyC
 
 // Regexp is a compiled expression. It is safe for concurrent use.
 type Regexp struct {
-	linear       *regexp.Regexp
+	re2          *regexp.Regexp
 	backtracking *regexp2.Regexp
 	names        []string
 }
@@ -40,12 +40,12 @@ type Regexp struct {
 // Compile compiles an expression with package regexp if possible, and otherwise with the backtracking matcher regexp2.
 func Compile(expression string) (*Regexp, error) {
 	if linear, err := regexp.Compile(expression); err == nil {
-		return &Regexp{linear: linear, names: linear.SubexpNames()}, nil
+		return &Regexp{re2: linear, names: linear.SubexpNames()}, nil
 	}
 
 	// Reject syntax that regexp2 would read differently from nginx. Escaped backslashes are masked first, so that `\\K` is
 	// not mistaken for `\K`.
-	if len(expression) > maxBacktrackingLen ||
+	if len(expression) > maxBacktrackingExprLen ||
 		incompatibleSyntaxRE.MatchString(strings.ReplaceAll(expression, `\\`, "_")) {
 		return nil, errSyntax
 	}
@@ -78,8 +78,8 @@ func (r *Regexp) Names() []string { return r.names }
 
 // Groups returns the first match in a text, and then its groups. It returns nil if there is no match.
 func (r *Regexp) Groups(text string) ([]string, error) {
-	if r.linear != nil {
-		return r.linear.FindStringSubmatch(text), nil
+	if r.re2 != nil {
+		return r.re2.FindStringSubmatch(text), nil
 	}
 
 	m, err := r.backtracking.FindStringMatch(text)
@@ -104,8 +104,8 @@ func (r *Regexp) Groups(text string) ([]string, error) {
 }
 
 func (r *Regexp) String() string {
-	if r.linear != nil {
-		return r.linear.String()
+	if r.re2 != nil {
+		return r.re2.String()
 	}
 	return r.backtracking.String()
 }

@@ -45,7 +45,7 @@ func TestNames(t *testing.T) {
 
 func TestWhatCouldBeMisreadIsRefused(t *testing.T) {
 	for _, expression := range []string{`(`, `a\Kb`, `(?=a)\h`, `(?=a)\Qa.b\E`, `(?=a)[a-z-[b]]`, `(a(?1))`, `(*ANY)a`,
-		"(?=a)" + strings.Repeat("a", maxBacktrackingLen)} {
+		"(?=a)" + strings.Repeat("a", maxBacktrackingExprLen)} {
 		if _, err := Compile(expression); err == nil {
 			t.Errorf("%.20s is accepted", expression)
 		}

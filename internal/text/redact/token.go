@@ -6,20 +6,20 @@ import (
 )
 
 var (
-	longWord = regexp.MustCompile(`[\w+-]{20,}`)
-	digit    = regexp.MustCompile(`\d`)
+	longWordRE = regexp.MustCompile(`[\w+-]{20,}`)
+	digitRE    = regexp.MustCompile(`\d`)
 	// tokenPrefix matches the start of well-known tokens whose other parts may look like words.
 	tokenPrefix = regexp.MustCompile(`^(?:[spr]k|xox[a-z]|xapp|gh[a-z]|glpat)[-_]`)
-	// namePart matches one part of a human-chosen name: a word, a number of up to 8 digits such as a date, or a version or
+	// readableNamePartRE matches one part of a human-chosen name: a word, a number of up to 8 digits such as a date, or a version or
 	// size such as v2 and 7B.
-	namePart = regexp.MustCompile(`^(?:[A-Z]?[a-z]{1,12}\d?|[A-Z]{1,3}|\d{1,8}|[a-zA-Z]?\d{1,3}[a-zA-Z]?)$`)
-	// nonHexWord matches letters that cannot be a part of a hexadecimal number.
-	nonHexWord = regexp.MustCompile(`[a-z]{2}[g-z]|[g-z][a-z]{2}`)
+	readableNamePartRE = regexp.MustCompile(`^(?:[A-Z]?[a-z]{1,12}\d?|[A-Z]{1,3}|\d{1,8}|[a-zA-Z]?\d{1,3}[a-zA-Z]?)$`)
+	// nonHexLettersRE matches letters that cannot be a part of a hexadecimal number.
+	nonHexLettersRE = regexp.MustCompile(`[a-z]{2}[g-z]|[g-z][a-z]{2}`)
 )
 
 // looksRandom reports whether a text has a long word of letters and digits, as generated tokens do.
 func looksRandom(text string) bool {
-	for _, word := range longWord.FindAllString(text, -1) {
+	for _, word := range longWordRE.FindAllString(text, -1) {
 		hasDigits := strings.ContainsAny(word, "0123456789")
 		hasLetters := strings.ToLower(word) != strings.ToUpper(word)
 		if hasDigits && hasLetters && !isReadableName(word) {
@@ -33,20 +33,20 @@ func looksRandom(text string) bool {
 func isReadableName(word string) bool {
 	const minParts, maxDigits = 3, 12
 
-	if IsCredentialName(word) || len(digit.FindAllString(word, -1)) > maxDigits {
+	if IsCredentialName(word) || len(digitRE.FindAllString(word, -1)) > maxDigits {
 		return false
 	}
 
 	// A readable name has several parts, no prefix of a known token type, and letters that rule out a hexadecimal ID.
 	parts := strings.Split(strings.ReplaceAll(word, "_", "-"), "-")
-	if len(parts) < minParts || tokenPrefix.MatchString(word) || !nonHexWord.MatchString(word) {
+	if len(parts) < minParts || tokenPrefix.MatchString(word) || !nonHexLettersRE.MatchString(word) {
 		return false
 	}
 
 	// Every part must look like a word or a number. Parts of equal length suggest a license key.
 	sameLength := true
 	for _, part := range parts {
-		if !namePart.MatchString(part) {
+		if !readableNamePartRE.MatchString(part) {
 			return false
 		}
 		sameLength = sameLength && len(part) == len(parts[0])

@@ -15,10 +15,10 @@ var (
 	schemePrefix = regexp.MustCompile(`^[^:@?]*(?:::[\w+]+)?://`)
 	// startsWithHost matches a URL without userinfo, after its scheme.
 	startsWithHost = regexp.MustCompile(`^` + anyHost + `(?::\d+)?(?:[/?#]|$)`)
-	// onlyLooksLikeHost matches userinfo that startsWithHost mistakes for a host, as in user:12/ab@example.com.
-	onlyLooksLikeHost = regexp.MustCompile(`^[\w-]+(?:(?::\d+)?/[^?#]*|:\d+[?#][^=]*)@` + dottedHost)
-	// hostsAfterUserinfo match the host behind an @, the most certain form first.
-	hostsAfterUserinfo = []*regexp.Regexp{
+	// hostLikeUserinfoRE matches userinfo that startsWithHost mistakes for a host, as in user:12/ab@example.com.
+	hostLikeUserinfoRE = regexp.MustCompile(`^[\w-]+(?:(?::\d+)?/[^?#]*|:\d+[?#][^=]*)@` + dottedHost)
+	// hostAfterUserinfoREs match the host behind an @, the most certain form first.
+	hostAfterUserinfoREs = []*regexp.Regexp{
 		regexp.MustCompile(`@` + dottedHost + `(?:[:/?#]|$)`),
 		regexp.MustCompile(`@` + anyHost + `(?:[:/?#]|$)`),
 	}
@@ -48,12 +48,12 @@ func hideUserinfo(address string) string {
 func userinfoEnd(address string) int {
 	// A plain path, or an address that starts with its host, has no userinfo.
 	isPath := strings.HasPrefix(address, "/") && !strings.HasPrefix(address, "//")
-	if isPath || (startsWithHost.MatchString(address) && !onlyLooksLikeHost.MatchString(address)) {
+	if isPath || (startsWithHost.MatchString(address) && !hostLikeUserinfoRE.MatchString(address)) {
 		return -1
 	}
 
 	// Find an @ that is followed by a host. The password may look like that too, so take the last @ before the query.
-	for _, host := range hostsAfterUserinfo {
+	for _, host := range hostAfterUserinfoREs {
 		if found := host.FindStringIndex(address); found != nil {
 			query := found[0] + queryStart(address[found[0]:])
 			return strings.LastIndexByte(address[:query], '@')

@@ -14,13 +14,13 @@ var (
 	// credentials. That includes "bypass", whose value often opens a firewall.
 	harmlessWord = regexp.MustCompile(`(?i)keyword|keyboard|authors?(?:[^a-z]|$)|passthrough|passenger|` +
 		`(?:country|region|lang|language|locale|currency|status|error|zip|postal|area)[-_]code`)
-	// switchValue matches booleans and similar values, which are no secret under any name.
-	switchValue = regexp.MustCompile(`(?i)^(?:|0|1|true|false|on|off|yes|no|always|never)$`)
+	// booleanValueRE matches booleans and similar values, which are no secret under any name.
+	booleanValueRE = regexp.MustCompile(`(?i)^(?:|0|1|true|false|on|off|yes|no|always|never)$`)
 	// authScheme matches the value of an Authorization header.
-	authScheme = regexp.MustCompile(`(?i)\b(?:bearer|basic) +\S`)
-	parameter  = regexp.MustCompile(`[^?#&;]+`)
-	// encodedEquals finds the parameters of a URL that is itself the value of a parameter.
-	encodedEquals = strings.NewReplacer("%3D", "=", "%3d", "=")
+	authScheme       = regexp.MustCompile(`(?i)\b(?:bearer|basic) +\S`)
+	queryParameterRE = regexp.MustCompile(`[^?#&;]+`)
+	// equalsSignDecoder finds the parameters of a URL that is itself the value of a parameter.
+	equalsSignDecoder = strings.NewReplacer("%3D", "=", "%3d", "=")
 )
 
 // IsCredentialName reports whether the name of a header, a cookie, a parameter or a setting suggests a credential.
@@ -33,7 +33,7 @@ func IsCredentialName(name string) bool {
 func Value(name, value string) string {
 	hasParameters := strings.Contains(strings.TrimRight(value, "="), "=") // base64 may end with "="
 	switch {
-	case switchValue.MatchString(value):
+	case booleanValueRE.MatchString(value):
 		return value // values such as "true" are never secret
 	case strings.EqualFold(name, "cookie") && hasParameters:
 		return hideParameters(hideCookies(value))
@@ -52,7 +52,7 @@ func Value(name, value string) string {
 // hideParameters cuts a list of NAME=VALUE at its first credential. All the rest is hidden too, because an unescaped
 // credential may contain the separators.
 func hideParameters(list string) string {
-	for _, found := range parameter.FindAllStringIndex(list, -1) {
+	for _, found := range queryParameterRE.FindAllStringIndex(list, -1) {
 		start, end := found[0], found[1]
 		name, value, hasName := strings.Cut(list[start:end], "=")
 		switch {
@@ -69,7 +69,7 @@ func hideParameters(list string) string {
 
 // isCredentialParameter reports whether the value of a NAME=VALUE parameter must be hidden.
 func isCredentialParameter(name, value string) bool {
-	if switchValue.MatchString(value) {
+	if booleanValueRE.MatchString(value) {
 		return false
 	}
 
@@ -79,7 +79,7 @@ func isCredentialParameter(name, value string) bool {
 	}
 
 	// The value may be a URL with parameters of its own, as in next=/login%3Ftoken%3Dabc.
-	decoded := encodedEquals.Replace(value)
+	decoded := equalsSignDecoder.Replace(value)
 	if last := strings.LastIndexByte(decoded, '='); last >= 0 && IsCredentialName(decoded[:last]) {
 		return true
 	}
@@ -93,7 +93,7 @@ var (
 	// plainCookieValue matches a lower-case word or a small number, as in group=beta, and any regular expression syntax
 	// after it.
 	plainCookieValue = regexp.MustCompile(`^(?:[a-z]{1,12}|v?\d{1,2}|True|False)?[ ()$?*.]*$`)
-	alphanumeric     = regexp.MustCompile(`[\pL\d]`)
+	alphanumericRE   = regexp.MustCompile(`[\pL\d]`)
 )
 
 // hideCookies cuts a Cookie header, or a pattern for one, at the first value that is not plain. Applications give any
@@ -103,7 +103,7 @@ func hideCookies(header string) string {
 	for cookie := range strings.SplitSeq(header, ";") {
 		name, value, _ := strings.Cut(cookie, "=")
 		switch {
-		case strings.Trim(value, "= ") == "" && alphanumeric.MatchString(name): // a bare value, perhaps in base64
+		case strings.Trim(value, "= ") == "" && alphanumericRE.MatchString(name): // a bare value, perhaps in base64
 			return header[:start] + Mask
 		case !plainCookieValue.MatchString(value):
 			return header[:start] + name + "=" + Mask
