@@ -14,12 +14,12 @@ import (
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 )
 
-// acceptPollInterval is how often waitAccepted checks for pending connections.
+// acceptPollInterval is how often waitPendingConnsAccepted checks for pending connections.
 const acceptPollInterval = 10 * time.Millisecond
 
-// waitAccepted waits until the pod has accepted all pending TCP connections, or ctx is done. The kernel resets pending
+// waitPendingConnsAccepted waits until the pod has accepted all pending TCP connections, or ctx is done. The kernel resets pending
 // connections when their listener is closed, and many servers close it as soon as they get the stop signal.
-func (s *containerStopper) waitAccepted(ctx context.Context, observed *kubecontainer.PodStatus) {
+func (s *containerStopper) waitPendingConnsAccepted(ctx context.Context, observed *kubecontainer.PodStatus) {
 	proc, err := s.sandboxProcDir(ctx, observed)
 	for err == nil {
 		var pending bool

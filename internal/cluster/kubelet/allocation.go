@@ -119,7 +119,7 @@ func (r *podResizer) inferAllocation(pod *v1.Pod, observed *kubecontainer.PodSta
 	}
 
 	r.allocation.Store(a)
-	r.actuated = podResources(a.applyTo(pod)) // no resize was applied, so the pod's cgroup needs no update
+	r.cgroupResources = podResources(a.applyTo(pod)) // no resize was applied, so the pod's cgroup needs no update
 	return nil
 }
 

@@ -21,11 +21,11 @@ func toMonotonic(recorded time.Time) time.Time {
 // doubled each time up to 300 s, and starts over after 10 minutes without a failure (doBackOff of
 // pkg/kubelet/kuberuntime).
 type restartBackOff struct {
-	spec         string // image and resources; a change resets the back-off, as upstream
-	delay        time.Duration
-	restartedAt  time.Time
-	lastExitedID kubecontainer.ContainerID // the last instance that exited
-	exitedAt     time.Time
+	imageAndResources string // image and resources; a change resets the back-off, as upstream
+	delay             time.Duration
+	restartedAt       time.Time
+	lastExitedID      kubecontainer.ContainerID // the last instance that exited
+	exitedAt          time.Time
 }
 
 // tryRestart reports whether the container may restart after its last instance exited, and when the restart is due. If

@@ -16,13 +16,13 @@ func TestMoreMemoryEndsTheBackOffOfAContainer(t *testing.T) {
 	ended := &kubecontainer.Status{ID: kubecontainer.ContainerID{ID: "1"}, Name: "a",
 		State: kubecontainer.ContainerStateExited, FinishedAt: time.Now()}
 	runtime := &kubecontainer.PodStatus{ContainerStatuses: []*kubecontainer.Status{ended}}
-	s := podStarter{restarts: map[string]*restartBackOff{}}
+	s := podStarter{restartBackOffs: map[string]*restartBackOff{}}
 	for _, memory := range []string{"30Mi", "90Mi"} {
 		c.Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse(memory)}
 		if err := s.checkRestartBackOff(&v1.Pod{}, c, runtime); err != nil {
 			t.Fatalf("with %s: %v", memory, err)
 		}
-		if _, ok := s.restarts["a"].tryRestart(ended); ok {
+		if _, ok := s.restartBackOffs["a"].tryRestart(ended); ok {
 			t.Fatalf("with %s, a second restart need not wait", memory)
 		}
 	}

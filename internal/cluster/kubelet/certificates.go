@@ -23,11 +23,11 @@ import (
 // certificates implements volumes.Certificates with upstream's managers. They begin to watch the API when the first pod
 // needs them.
 type certificates struct {
-	ctx     context.Context // bounds the lifetime of the managers
-	cancel  context.CancelFunc
-	running sync.WaitGroup
-	bundles clustertrustbundle.Manager
-	issuer  func() podcertificate.Manager
+	ctx        context.Context // bounds the lifetime of the managers
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
+	bundles    clustertrustbundle.Manager
+	issuer     func() podcertificate.Manager
 
 	mu   sync.Mutex
 	pods map[types.UID]*v1.Pod // pods that have asked for a certificate
@@ -49,9 +49,9 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 		requests := factoryForNode("spec.nodeName").Certificates().V1().PodCertificateRequests()
 		nodes := factoryForNode("metadata.name").Core().V1().Nodes()
 		m := podcertificate.NewIssuingManager(client, c, events, requests, nodes, types.NodeName(node), clock.RealClock{})
-		c.running.Go(func() { requests.Informer().RunWithContext(c.ctx) })
-		c.running.Go(func() { nodes.Informer().RunWithContext(c.ctx) })
-		c.running.Go(func() { m.Run(c.ctx) })
+		c.goroutines.Go(func() { requests.Informer().RunWithContext(c.ctx) })
+		c.goroutines.Go(func() { nodes.Informer().RunWithContext(c.ctx) })
+		c.goroutines.Go(func() { m.Run(c.ctx) })
 		return m
 	})
 	return c
@@ -59,7 +59,7 @@ func newCertificates(client kubernetes.Interface, node string, events record.Eve
 
 func (c *certificates) stop() {
 	c.cancel()
-	c.running.Wait()
+	c.goroutines.Wait()
 }
 
 // TrustAnchors returns the trust anchors of the ClusterTrustBundles that spec selects.

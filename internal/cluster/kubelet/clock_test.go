@@ -123,7 +123,7 @@ func TestAStartInTheFutureDelaysNeitherProbesNorTheDeadline(t *testing.T) {
 
 func TestRotationKeepsTheNewestLogWhenOlderOnesAreFromTheFuture(t *testing.T) {
 	b := newBench(t, simple(v1.RestartPolicyAlways), 1)
-	runtime := b.k.pods.services.runtime
+	runtime := b.k.pods.deps.runtime
 	file := filepath.Join(runtime.logDir(b.id), "a", "0.log")
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		t.Fatal(err)

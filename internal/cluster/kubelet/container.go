@@ -29,11 +29,11 @@ type podConfigGenerator struct {
 	images        *imagePuller
 	dns           podDNSConfigurer
 	volumes       volumes.Volumes
-	sources       *podSources
+	sources       *podDataSources
 	clusterDomain string // Config.ClusterDomain
 	seccompDir    string
 	nodeIsHost    bool // the node has no network namespace of its own
-	ids           usableIDs
+	mappedIDs     mappedIDs
 	nodeMemory    int64 // in bytes
 }
 

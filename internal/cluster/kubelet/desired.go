@@ -22,7 +22,7 @@ type desiredPod struct {
 	latest       *v1.Pod            // nil if the API has never had the pod
 	deleted      bool               // the API no longer has the pod
 	admitted     bool               // see isAdmitted
-	evictedBy    *failureCause      // nil unless the node has evicted the pod
+	eviction     *failureCause      // nil unless the node has evicted the pod
 	volumesStale bool               // a ConfigMap or Secret that the pod uses has changed
 	loadedImages []string           // newly loaded images that the pod uses
 	cancelSync   context.CancelFunc // cancels the current sync
@@ -110,7 +110,7 @@ func (d *desiredPod) markAdmitted() {
 // markEvicted tells the worker to stop the pod and mark it as Failed.
 func (d *desiredPod) markEvicted(cause *failureCause) {
 	d.mu.Lock()
-	d.evictedBy = cause
+	d.eviction = cause
 	d.mu.Unlock()
 	d.changed.Notify()
 }
@@ -119,7 +119,7 @@ func (d *desiredPod) markEvicted(cause *failureCause) {
 func (d *desiredPod) evictionCause() *failureCause {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.evictedBy
+	return d.eviction
 }
 
 // notifyObjectChanged tells the worker to refresh the pod's volumes if the pod uses the changed ConfigMap or Secret.

@@ -24,13 +24,13 @@
 //	start.go         containerStarter, podStarter: pull, create and start; backoff.go delays restarts
 //	pull.go          imagePuller: pulls images
 //	sandbox.go       podConfigGenerator: CRI configurations; also container.go, security.go and hostname.go
-//	sources.go       podSources: Services, ConfigMaps and Secrets for environment variables and volumes
+//	sources.go       podDataSources: Services, ConfigMaps and Secrets for environment variables and volumes
 //	mount.go         podVolumes: keeps the volumes of a pod up to date; refresh.go watches for changes
 //	stop.go          containerStopper: graceful stop; accept.go waits for pending connections
 //	shutdown.go      Shutdown: stops all pods for `minato down`, without the API
 //	hooks.go         hookRunner: postStart and preStop hooks
 //	resize.go        podResizer: in-place resize; allocation.go and resources.go compute the resources
-//	status.go        statusReport: computes the status of a pod; phase.go computes its phase
+//	status.go        podStatusBuilder: computes the status of a pod; phase.go computes its phase
 //	statuswriter.go  statusWriter: writes pod statuses to the API
 //	runtime.go       nodeRuntime: the runtime as one node sees it; observe.go reads a pod's state
 //	exits.go         runtimeWatcher: finds pods whose containers have changed

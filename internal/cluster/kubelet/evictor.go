@@ -49,7 +49,7 @@ type Evictor struct {
 	readDiskStats func() *stats.FsStats // returns nil if the disk cannot be read
 	log           *slog.Logger
 	manager       eviction.Manager
-	handler       lifecycle.PodAdmitHandler
+	admitHandler  lifecycle.PodAdmitHandler
 
 	minFreeBytes, minFreeInodes uint64 // pods are evicted below these thresholds
 
@@ -103,7 +103,7 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 
 	config := eviction.Config{PressureTransitionPeriod: pressureTransitionDelay, Thresholds: thresholds}
 	const enforceStorageLimits = true
-	e.manager, e.handler = eviction.NewManager(diskSummary{e}, config, e.evictPod, images, e, nodeEvents{e},
+	e.manager, e.admitHandler = eviction.NewManager(diskSummaryProvider{e}, config, e.evictPod, images, e, evictionEventRecorder{e},
 		&v1.ObjectReference{}, clock.RealClock{}, enforceStorageLimits)
 	return e, nil
 }
@@ -111,7 +111,7 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 // Run checks the disk until ctx is done.
 func (e *Evictor) Run(ctx context.Context) error {
 	isCleanedUp := func(pod *v1.Pod) bool { return e.isSpaceReclaimed(ctx, pod) }
-	e.manager.Start(ctx, diskSummary{e}, e.activePods, isCleanedUp, diskCheckInterval)
+	e.manager.Start(ctx, diskSummaryProvider{e}, e.activePods, isCleanedUp, diskCheckInterval)
 	<-ctx.Done()
 	return nil
 }
@@ -140,7 +140,7 @@ func (e *Evictor) Admit(ctx context.Context, a *lifecycle.PodAdmitAttributes) li
 	if e == nil {
 		return lifecycle.PodAdmitResult{Admit: true}
 	}
-	return e.handler.Admit(ctx, a)
+	return e.admitHandler.Admit(ctx, a)
 }
 
 // activePods returns the pods of all nodes that can be evicted.
@@ -209,14 +209,14 @@ func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// diskSummary reports disk usage to upstream's eviction manager.
-type diskSummary struct{ *Evictor }
+// diskSummaryProvider reports disk usage to upstream's eviction manager.
+type diskSummaryProvider struct{ *Evictor }
 
 // Get returns the disk usage. The summary includes pods with storage limits once per storageCheckInterval, and all pods
 // when the disk is nearly full.
 //
 // The eviction manager cannot be stopped, so Get exits the calling goroutine once ctx is done.
-func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
+func (s diskSummaryProvider) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 	if ctx.Err() != nil {
 		goruntime.Goexit()
 	}
@@ -254,26 +254,26 @@ func (s diskSummary) Get(ctx context.Context, _ bool) (*stats.Summary, error) {
 	return summary, nil
 }
 
-func (s diskSummary) GetCPUAndMemoryStats(ctx context.Context) (*stats.Summary, error) {
+func (s diskSummaryProvider) GetCPUAndMemoryStats(ctx context.Context) (*stats.Summary, error) {
 	return s.Get(ctx, false)
 }
 
-func (diskSummary) HasDedicatedImageFs(context.Context) (bool, error)     { return false, nil }
-func (diskSummary) HasDedicatedContainerFs(context.Context) (bool, error) { return false, nil }
+func (diskSummaryProvider) HasDedicatedImageFs(context.Context) (bool, error)     { return false, nil }
+func (diskSummaryProvider) HasDedicatedContainerFs(context.Context) (bool, error) { return false, nil }
 
-// nodeEvents records the eviction manager's node Events on every node. It drops Events about pods, which their workers
+// evictionEventRecorder records the eviction manager's node Events on every node. It drops Events about pods, which their workers
 // record.
-type nodeEvents struct{ *Evictor }
+type evictionEventRecorder struct{ *Evictor }
 
-func (n nodeEvents) Event(_ runtime.Object, kind, reason, message string) {
+func (n evictionEventRecorder) Event(_ runtime.Object, kind, reason, message string) {
 	for _, node := range n.listNodes() {
 		node.recorder.Event(node.recorder.node, kind, reason, message)
 	}
 }
 
-func (n nodeEvents) Eventf(o runtime.Object, kind, reason, format string, args ...any) {
+func (n evictionEventRecorder) Eventf(o runtime.Object, kind, reason, format string, args ...any) {
 	n.Event(o, kind, reason, fmt.Sprintf(format, args...))
 }
 
-func (nodeEvents) AnnotatedEventf(runtime.Object, map[string]string, string, string, string, ...any) {
+func (evictionEventRecorder) AnnotatedEventf(runtime.Object, map[string]string, string, string, string, ...any) {
 }

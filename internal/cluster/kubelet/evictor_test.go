@@ -61,7 +61,7 @@ func TestAPodThatUsesTooMuchOfTheDiskIsEvicted(t *testing.T) {
 				b.start()
 				defer b.stop()
 				b.within(time.Second, "running", b.running)
-				file := filepath.Join(b.k.pods.services.volumes.Path(b.pod(), &pod.Spec.Volumes[0]), "file")
+				file := filepath.Join(b.k.pods.deps.volumes.Path(b.pod(), &pod.Spec.Volumes[0]), "file")
 				if err := os.WriteFile(file, make([]byte, c.file), 0o600); err != nil {
 					t.Fatal(err)
 				}
@@ -118,7 +118,7 @@ func newDisk(t *testing.T, full func() bool, nodes ...*bench) *disk {
 		b.build()
 		if b != cutOff {
 			close(b.k.node.registered)
-			b.k.joinEvictor(t.Context())
+			b.k.registerWithEvictor(t.Context())
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -151,7 +151,7 @@ func TestOfAllNodesThePodThatTakesMostOfAFullDiskIsEvicted(t *testing.T) {
 			defer b.stop()
 			b.within(time.Second, "running", b.running)
 		}
-		file := filepath.Join(large.k.pods.services.volumes.PodDir(other.UID), "file")
+		file := filepath.Join(large.k.pods.deps.volumes.PodDir(other.UID), "file")
 		if err := os.WriteFile(file, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}

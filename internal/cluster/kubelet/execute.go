@@ -46,12 +46,12 @@ func (w *worker) executePlan(
 	}
 
 	for _, start := range plan.start {
-		wait, started := w.starts.tryStart(ctx, w.pod, start.container, sandbox)
+		wait, started := w.podStarter.tryStart(ctx, w.pod, start.container, sandbox)
 		if wait > 0 {
 			retryDelay = shorterDelay(retryDelay, wait)
 		}
 		// An init container that cannot start blocks the containers after it. A sidecar does not.
-		if !started && start.init && !podutil.IsRestartableInitContainer(start.container) {
+		if !started && start.isInit && !podutil.IsRestartableInitContainer(start.container) {
 			break
 		}
 	}
@@ -96,7 +96,7 @@ func (w *worker) ensureSandbox(
 		return podSandbox{}, fmt.Errorf("prepare the sandbox: %w", err)
 	}
 
-	config, err := w.configs.sandboxConfig(ctx, w.pod, plan.attempt)
+	config, err := w.configGenerator.sandboxConfig(ctx, w.pod, plan.attempt)
 	if err != nil {
 		return fail(events.FailedCreatePodSandBox, "Failed to create pod sandbox", err)
 	}
@@ -121,7 +121,7 @@ func (w *worker) ensureSandbox(
 
 	ctx = context.WithoutCancel(ctx) // never leave a sandbox half created
 	if err := w.resizer.setLimits(w.pod); err != nil {
-		w.sandboxFailed.Store(true) // makes startCheck test whether the node can start any pod
+		w.sandboxFailed.Store(true) // makes nodeStartCheck test whether the node can start any pod
 		return fail(events.FailedToCreatePodContainer, "unable to ensure pod container exists", err)
 	}
 

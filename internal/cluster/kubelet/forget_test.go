@@ -20,7 +20,7 @@ func TestFailedPullsAreForgottenWithTheirPod(t *testing.T) {
 		b := newBench(t, pod, 1)
 		b.start()
 		defer b.stop()
-		puller, key := b.k.pods.services.starter.images, pullKey(pod, "nowhere")
+		puller, key := b.k.pods.deps.starter.images, pullKey(pod, "nowhere")
 		b.within(time.Second, "in back-off", func() bool { return puller.getLastFailure(key).message != "" })
 		b.delete(5)
 		b.within(10*time.Second, "gone", b.gone)
@@ -47,7 +47,7 @@ func TestTheProbesOfAContainerEndWhenTheRuntimeNoLongerHasIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.within(5*time.Second, "running again", func() bool { return b.runtime.IsRunning("a") })
-		if _, watched := b.k.pods.services.monitor.State(containers[0].Id); watched {
+		if _, watched := b.k.pods.deps.probeMonitor.State(containers[0].Id); watched {
 			t.Error("the removed container is still probed")
 		}
 	})
@@ -57,7 +57,7 @@ func TestTheProbesOfAContainerEndWhenTheRuntimeNoLongerHasIt(t *testing.T) {
 func TestLogsOfContainersThatTheRuntimeNoLongerHasAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, simple(v1.RestartPolicyAlways), 1)
-		dir := filepath.Join(b.k.pods.services.runtime.logDir(b.id), "a")
+		dir := filepath.Join(b.k.pods.deps.runtime.logDir(b.id), "a")
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}

@@ -107,14 +107,14 @@ type Config struct {
 
 // Kubelet runs the pods of one node.
 type Kubelet struct {
-	cfg        Config
-	recorder   *recorder
-	node       *nodeUpdater
-	pods       *podWorkers
-	mirrors    *mirrorPods
-	staticPods *staticPods
-	usage      *usageStats
-	watcher    *runtimeWatcher
+	cfg            Config
+	recorder       *recorder
+	node           *nodeUpdater
+	pods           *podWorkers
+	mirrors        *mirrorPods
+	staticPods     *staticPods
+	usage          *usageStats
+	runtimeWatcher *runtimeWatcher
 }
 
 // New returns a kubelet for cfg. It validates the configuration but does not connect to anything.
@@ -155,12 +155,12 @@ func New(cfg Config) (*Kubelet, error) {
 	admission.getNode = node.getNode
 	admission.admittedPods = pods.admittedPods
 
-	pods.services = newPodServices(cfg, runtime, capacity, recorder, startedAt)
-	pods.services.admission = admission
-	pods.services.mirrors = mirrors
-	pods.services.shuttingDown = &node.shuttingDown
-	pods.services.cgroups = &podCgroups{setLimits: cgroup.SetLimits, getLimits: cgroup.GetLimits, readUsage: meter.Read}
-	pods.services.monitor.OnChange = func(pod *v1.Pod) { pods.triggerSync(pod.UID) }
+	pods.deps = newWorkerDeps(cfg, runtime, capacity, recorder, startedAt)
+	pods.deps.admission = admission
+	pods.deps.mirrors = mirrors
+	pods.deps.shuttingDown = &node.shuttingDown
+	pods.deps.cgroupOps = &cgroupOps{setLimits: cgroup.SetLimits, getLimits: cgroup.GetLimits, readUsage: meter.Read}
+	pods.deps.probeMonitor.OnChange = func(pod *v1.Pod) { pods.triggerSync(pod.UID) }
 
 	return &Kubelet{
 		cfg:        cfg,
@@ -179,7 +179,7 @@ func New(cfg Config) (*Kubelet, error) {
 			podSampler:       usage.Sampler{Read: meter.Read},
 			containerSampler: usage.Sampler{Read: meter.Read},
 		},
-		watcher: &runtimeWatcher{
+		runtimeWatcher: &runtimeWatcher{
 			runtime:      runtime,
 			watchExits:   cfg.WatchExits,
 			onPodChanged: pods.triggerSync,
@@ -208,9 +208,9 @@ func (cfg *Config) validateAndSetDefaults() error {
 	return nil
 }
 
-// newPodServices creates the components that all pod workers share.
-func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
-	startedAt time.Time) *podServices {
+// newWorkerDeps creates the components that all pod workers share.
+func newWorkerDeps(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, recorder *recorder,
+	startedAt time.Time) *workerDeps {
 	memory := *capacity.Memory()
 	tokens := newTokenCache(cfg.Client)
 	certificates := newCertificates(cfg.Client, cfg.NodeName, recorder)
@@ -238,11 +238,11 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 	}
 	stopper := &containerStopper{
 		runtime:             runtime,
-		monitor:             monitor,
+		probeMonitor:        monitor,
 		hooks:               hooks,
 		recorder:            recorder,
 		log:                 cfg.Log,
-		startedAt:           startedAt,
+		kubeletStartedAt:    startedAt,
 		waitPodWithdrawn:    cfg.WaitPodWithdrawn,
 		waitDataplaneSynced: cfg.WaitDataplaneSynced,
 	}
@@ -261,7 +261,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		seccompDir:    cfg.SeccompDir,
 		nodeIsHost:    cfg.Netns.IsHost(),
 		nodeMemory:    memory.Value(),
-		ids:           usableIDs{users: idmap.Read(idmap.UIDMapFile), groups: idmap.Read(idmap.GIDMapFile)},
+		mappedIDs:     mappedIDs{users: idmap.Read(idmap.UIDMapFile), groups: idmap.Read(idmap.GIDMapFile)},
 		dns: podDNSConfigurer{
 			upstream:         upstreamDNS,
 			resolvedConfPath: systemdResolvConf,
@@ -269,7 +269,7 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 			nodeAddrs:        cfg.Addresses,
 			nodeIsHost:       cfg.Netns.IsHost(),
 		},
-		sources: &podSources{
+		sources: &podDataSources{
 			client:         cfg.Client,
 			services:       cfg.Services,
 			servicesSynced: cfg.ServicesSynced,
@@ -278,21 +278,21 @@ func newPodServices(cfg Config, runtime *nodeRuntime, capacity v1.ResourceList, 
 		},
 	}
 
-	return &podServices{
-		client:       cfg.Client,
-		runtime:      runtime,
-		disk:         podDisk{runtime, volumes},
-		volumes:      volumes,
-		tokens:       tokens,
-		configs:      configs,
-		stopper:      stopper,
-		monitor:      monitor,
-		recorder:     recorder,
-		log:          cfg.Log,
-		hostIPs:      cfg.Addresses,
-		starter:      &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log},
-		statuses:     newStatusWriter(cfg.Client, cfg.Log),
-		certificates: certificates,
+	return &workerDeps{
+		client:          cfg.Client,
+		runtime:         runtime,
+		disk:            podDisk{runtime, volumes},
+		volumes:         volumes,
+		tokens:          tokens,
+		configGenerator: configs,
+		stopper:         stopper,
+		probeMonitor:    monitor,
+		recorder:        recorder,
+		log:             cfg.Log,
+		hostIPs:         cfg.Addresses,
+		starter:         &containerStarter{runtime, images, configs, hooks, stopper, recorder, cfg.Log},
+		statusWriter:    newStatusWriter(cfg.Client, cfg.Log),
+		certificates:    certificates,
 	}
 }
 
@@ -345,12 +345,12 @@ func (k *Kubelet) Run(ctx context.Context) error {
 		k.node.watchReadyCondition,
 		k.watchPods,
 		k.staticPods.run,
-		k.watcher.run,
-		k.pods.services.statuses.run,
+		k.runtimeWatcher.run,
+		k.pods.deps.statusWriter.run,
 		k.usage.run,
 		k.rotateLogs,
 		k.refreshVolumes,
-		k.joinEvictor,
+		k.registerWithEvictor,
 		k.runStartChecks,
 	}
 	var wg sync.WaitGroup
@@ -360,9 +360,9 @@ func (k *Kubelet) Run(ctx context.Context) error {
 
 	wg.Wait()
 	// The loops have returned, so no new worker starts. Wait for the workers, then stop the services that they use.
-	k.pods.running.Wait()
-	k.pods.services.monitor.Stop()
-	k.pods.services.certificates.stop()
+	k.pods.goroutines.Wait()
+	k.pods.deps.probeMonitor.Stop()
+	k.pods.deps.certificates.stop()
 	return nil
 }
 
@@ -431,7 +431,7 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 
 		// A pod without a worker counts as an orphan, so wait until the static pods have their workers too.
 		select {
-		case <-k.staticPods.started:
+		case <-k.staticPods.firstSyncDone:
 			k.pods.removeOrphans(ctx)
 		case <-ctx.Done():
 		}
@@ -457,7 +457,7 @@ func (k *Kubelet) onPodDeleted(pod *v1.Pod) {
 }
 
 func (k *Kubelet) rotateLogs(ctx context.Context) {
-	rotateLogs(ctx, k.pods.services.runtime, k.cfg.Log)
+	rotateLogs(ctx, k.pods.deps.runtime, k.cfg.Log)
 }
 
 // refreshVolumes updates volumes as soon as a ConfigMap or Secret in them changes.
@@ -467,12 +467,12 @@ func (k *Kubelet) refreshVolumes(ctx context.Context) {
 	}
 }
 
-// joinEvictor makes the node's pods subject to eviction, once the node has registered.
-func (k *Kubelet) joinEvictor(ctx context.Context) {
+// registerWithEvictor makes the node's pods subject to eviction, once the node has registered.
+func (k *Kubelet) registerWithEvictor(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case <-k.node.registered:
-		k.cfg.Evictor.addNode(evictorNode{k.pods, k.pods.services.disk, k.recorder})
+		k.cfg.Evictor.addNode(evictorNode{k.pods, k.pods.deps.disk, k.recorder})
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 	pod := simple(v1.RestartPolicyAlways)
 	b := newBench(t, pod, 1)
-	dir := filepath.Join(b.k.pods.services.runtime.logDir(identityOfPod(pod)), "a")
+	dir := filepath.Join(b.k.pods.deps.runtime.logDir(identityOfPod(pod)), "a")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 		}
 	}
 	container := &cri.Container{Id: "c", Metadata: &cri.ContainerMetadata{Name: "a", Attempt: 3},
-		Labels: b.k.pods.services.runtime.podLabels(identityOfPod(pod))}
+		Labels: b.k.pods.deps.runtime.podLabels(identityOfPod(pod))}
 	for size, want := range map[int64]int{maxLogSize - 1: 0, maxLogSize: 1} {
 		f, err := os.Create(file)
 		if err != nil {
@@ -40,7 +40,7 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 		}
 		f.Close()
 		before := b.runtime.CallCount("ReopenContainerLog")
-		if err := rotateLog(t.Context(), b.k.pods.services.runtime, container); err != nil {
+		if err := rotateLog(t.Context(), b.k.pods.deps.runtime, container); err != nil {
 			t.Fatal(err)
 		}
 		if got := b.runtime.CallCount("ReopenContainerLog") - before; got != want {
@@ -60,7 +60,7 @@ func TestALargeLogIsRotatedAndOldOnesGo(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := b.runtime.CallCount("ReopenContainerLog")
-	err = rotateLog(t.Context(), b.k.pods.services.runtime, container)
+	err = rotateLog(t.Context(), b.k.pods.deps.runtime, container)
 	if got := b.runtime.CallCount("ReopenContainerLog") - before; err != nil || got != 1 {
 		t.Errorf("a missing log was reopened %d times, want once: %v", got, err)
 	}
@@ -74,7 +74,7 @@ func TestOldInstancesLeaveNoLogs(t *testing.T) {
 		b := newBench(t, pod, 1)
 		b.start()
 		defer b.stop()
-		logs := filepath.Join(b.k.pods.services.runtime.logDir(b.id), "a")
+		logs := filepath.Join(b.k.pods.deps.runtime.logDir(b.id), "a")
 		for i := range 5 {
 			b.within(10*time.Minute, "running", b.restartedTo(int32(i)))
 			for _, name := range []string{"%d.log", "%d.log.20260102-030405"} { // as the runtime and rotation write them
@@ -90,7 +90,7 @@ func TestOldInstancesLeaveNoLogs(t *testing.T) {
 		if want := []string{"4.log", "4.log.20260102-030405"}; !slices.Equal(left, want) {
 			t.Errorf("logs %q, want %q", left, want)
 		}
-		messages := readDirNames(filepath.Join(b.k.pods.services.volumes.PodDir(b.id.uid), "containers", "a"), b.cfg.Log)
+		messages := readDirNames(filepath.Join(b.k.pods.deps.volumes.PodDir(b.id.uid), "containers", "a"), b.cfg.Log)
 		if want := []string{"4", "5"}; !slices.Equal(messages, want) {
 			t.Errorf("messages %q, want %q", messages, want)
 		}

@@ -22,7 +22,7 @@ const volumeRefreshInterval = 30 * time.Second
 // podVolumes sets up the volumes of one pod and keeps them up to date.
 type podVolumes struct {
 	volumes.Volumes
-	sources  *podSources
+	sources  *podDataSources
 	recorder *recorder
 
 	mounted       map[string]volumes.Volume // by name; nil before the first success

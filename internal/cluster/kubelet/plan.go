@@ -40,9 +40,9 @@ type killAction struct {
 }
 
 type startAction struct {
-	container *v1.Container
-	init      bool // if it fails to start, the following containers are not started
-	ephemeral bool // `kubectl debug`: it runs once, even if it fails
+	container   *v1.Container
+	isInit      bool // if it fails to start, the following containers are not started
+	isEphemeral bool // `kubectl debug`: it runs once, even if it fails
 }
 
 // killReason is why a container is killed. It selects the grace period.
@@ -91,7 +91,7 @@ func planPod(pod *v1.Pod, status *kubecontainer.PodStatus, probes probeStateFunc
 
 func startsRegularContainer(starts []startAction) bool {
 	for _, s := range starts {
-		if !s.init && !s.ephemeral {
+		if !s.isInit && !s.isEphemeral {
 			return true
 		}
 	}
@@ -123,7 +123,7 @@ func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
 	}
 	// Start only the first init container. Later syncs start the remaining containers.
 	if len(pod.Spec.InitContainers) > 0 {
-		a.start = []startAction{{container: &pod.Spec.InitContainers[0], init: true}}
+		a.start = []startAction{{container: &pod.Spec.InitContainers[0], isInit: true}}
 		return
 	}
 	a.start = start
@@ -157,7 +157,7 @@ func planEphemeralContainers(pod *v1.Pod, status *kubecontainer.PodStatus, a *po
 	for i := range pod.Spec.EphemeralContainers {
 		c := (*v1.Container)(&pod.Spec.EphemeralContainers[i].EphemeralContainerCommon)
 		if status.FindContainerStatusByName(c.Name) == nil {
-			a.start = append(a.start, startAction{container: c, ephemeral: true})
+			a.start = append(a.start, startAction{container: c, isEphemeral: true})
 		}
 	}
 }
@@ -285,7 +285,7 @@ func planInitContainers(
 	}
 
 	for i := len(startIndexes) - 1; i >= 0; i-- {
-		a.start = append(a.start, startAction{container: &pod.Spec.InitContainers[startIndexes[i]], init: true})
+		a.start = append(a.start, startAction{container: &pod.Spec.InitContainers[startIndexes[i]], isInit: true})
 	}
 	return initialized
 }

@@ -234,7 +234,7 @@ func TestPhase(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := specified(c.containers, c.policy)
-			r := statusReport{pod: pod, observed: observed(pod, c.observed), stopped: c.stopped, probes: allWell}
+			r := podStatusBuilder{pod: pod, observed: observed(pod, c.observed), stopped: c.stopped, probes: allWell}
 			if got := r.computeStatus().Phase; got != c.want {
 				t.Errorf("phase %s, want %s", got, c.want)
 			}

@@ -20,7 +20,7 @@ type PodNetwork struct {
 
 // PodNetwork finds the network of a pod that runs on this node.
 func (k *Kubelet) PodNetwork(ctx context.Context, namespace, name string) (PodNetwork, error) {
-	runtime := k.watcher.runtime
+	runtime := k.runtimeWatcher.runtime
 	id := podIdentity{namespace: namespace, name: name}
 	// Select the sandbox by node, namespace and name. The pod's UID is not known here, so drop its empty label.
 	labels := runtime.podLabels(id)

@@ -50,7 +50,7 @@ func TestAVolumeFollowsItsConfigMapAtOnce(t *testing.T) {
 		if _, err := maps.Update(ctx, changed, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		file := filepath.Join(b.k.pods.services.volumes.PodDir("u"), "volumes", "v", "color")
+		file := filepath.Join(b.k.pods.deps.volumes.PodDir("u"), "volumes", "v", "color")
 		b.within(100*time.Millisecond, "red", func() bool {
 			content, err := os.ReadFile(file)
 			return err == nil && string(content) == "red"

@@ -26,9 +26,9 @@ const resizeRetryInterval = 5 * time.Second
 
 // resizeState describes an unfinished in-place resize.
 type resizeState struct {
-	pending *pendingResize // set while the node cannot allocate the new resources
-	failure string         // why applying the allocated resources failed
-	retryAt time.Time      // earliest next attempt; needed because the worker may sync again right after a failure
+	pending   *pendingResize // set while the node cannot allocate the new resources
+	lastError string         // why applying the allocated resources failed
+	retryAt   time.Time      // earliest next attempt; needed because the worker may sync again right after a failure
 }
 
 // pendingResize is the reason why a resize of the given pod generation is deferred or infeasible.
@@ -40,21 +40,21 @@ type pendingResize struct {
 // podResizer resizes a running pod in place. It first allocates the resources that the spec asks for, and then applies
 // them to the pod's cgroup and containers.
 type podResizer struct {
-	cgroup         string // path of the pod's cgroup
-	allocationFile string // persists the allocation across restarts
-	runtime        *nodeRuntime
-	cgroups        *podCgroups
-	configs        *podConfigGenerator
-	admission      *admission
-	recorder       *recorder
+	cgroupPath      string // path of the pod's cgroup
+	allocationFile  string // persists the allocation across restarts
+	runtime         *nodeRuntime
+	cgroupOps       *cgroupOps
+	configGenerator *podConfigGenerator
+	admission       *admission
+	recorder        *recorder
 
-	allocation atomic.Pointer[allocation] // nil before it is known; other goroutines read it
-	actuated   *v1.ResourceRequirements   // resources of the pod's cgroup; nil if unknown
+	allocation      atomic.Pointer[allocation] // nil before it is known; other goroutines read it
+	cgroupResources *v1.ResourceRequirements   // resources of the pod's cgroup; nil if unknown
 	resizeState
 }
 
-// podCgroups holds functions of package cgroup, so that tests can replace them.
-type podCgroups struct {
+// cgroupOps holds functions of package cgroup, so that tests can replace them.
+type cgroupOps struct {
 	setLimits func(path string, l cgroup.Limits) error
 	getLimits func(path string) (cgroup.Limits, error)
 	readUsage func(path string) (cgroup.Usage, error)
@@ -121,27 +121,27 @@ func (r *podResizer) updateAllocation(
 
 // needsLimitsUpdate reports whether the limits of the pod's cgroup differ from the allocated resources, or are unknown.
 func (r *podResizer) needsLimitsUpdate(pod *v1.Pod) bool {
-	return r.actuated == nil || !apiequality.Semantic.DeepEqual(r.actuated, podResources(pod))
+	return r.cgroupResources == nil || !apiequality.Semantic.DeepEqual(r.cgroupResources, podResources(pod))
 }
 
 // setLimits sets the limits of the pod's cgroup to the allocated resources.
 func (r *podResizer) setLimits(pod *v1.Pod) error {
-	if err := r.cgroups.setLimits(r.cgroup, podLimits(pod)); err != nil {
+	if err := r.cgroupOps.setLimits(r.cgroupPath, podLimits(pod)); err != nil {
 		return err
 	}
-	r.actuated = podResources(pod)
+	r.cgroupResources = podResources(pod)
 	return nil
 }
 
 // raiseLimits raises those limits of the pod's cgroup that are below the allocated resources. The pod's cgroup caps its
 // containers, so it has to grow before they do.
 func (r *podResizer) raiseLimits(pod *v1.Pod) error {
-	current, err := r.cgroups.getLimits(r.cgroup)
+	current, err := r.cgroupOps.getLimits(r.cgroupPath)
 	if err != nil {
 		return err
 	}
 	if raised := current.Max(podLimits(pod)); raised != current {
-		return r.cgroups.setLimits(r.cgroup, raised)
+		return r.cgroupOps.setLimits(r.cgroupPath, raised)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 // success.
 func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []resizeAction) time.Duration {
 	// If only the limits of the pod's cgroup are unknown, as after startup, no resize is going on and no Event is due.
-	skipEvent := r.actuated == nil && len(resizes) == 0 && r.failure == ""
+	skipEvent := r.cgroupResources == nil && len(resizes) == 0 && r.lastError == ""
 
 	// The pod's cgroup caps its containers. So raise its limits before the containers change, and lower them after.
 	err := r.checkMemoryLimits(pod, resizes)
@@ -170,17 +170,17 @@ func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []r
 			r.recorder.Event(pod, v1.EventTypeNormal, events.ResizeCompleted,
 				events.PodResizeCompletedMsg(klog.Logger{}, pod, pod.Generation))
 		}
-		r.failure = ""
+		r.lastError = ""
 		r.retryAt = time.Time{}
 		return 0
 	}
 
-	if r.failure != err.Error() { // do not repeat the Event for the same error
+	if r.lastError != err.Error() { // do not repeat the Event for the same error
 		r.recorder.Event(pod, v1.EventTypeWarning, events.ResizeError,
 			events.PodResizeErrorMsg(klog.Logger{}, pod, pod.Generation, err.Error()))
 	}
 
-	r.failure = err.Error()
+	r.lastError = err.Error()
 	r.retryAt = time.Now().Add(resizeRetryInterval)
 	return resizeRetryInterval
 }
@@ -188,7 +188,7 @@ func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []r
 // updateContainers applies the allocated resources to running containers and saves what was applied.
 func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, resizes []resizeAction) error {
 	for _, a := range resizes {
-		resources := &cri.ContainerResources{Linux: r.configs.linuxResources(pod, a.container)}
+		resources := &cri.ContainerResources{Linux: r.configGenerator.linuxResources(pod, a.container)}
 		if err := r.runtime.UpdateContainerResources(ctx, a.status.ID.ID, resources); err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ func (r *podResizer) updateContainers(ctx context.Context, pod *v1.Pod, resizes 
 // checkMemoryLimits returns an error for a memory limit below the current usage of the pod or a container: the kernel
 // would kill a process at once.
 func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) error {
-	current, err := r.cgroups.getLimits(r.cgroup)
+	current, err := r.cgroupOps.getLimits(r.cgroupPath)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) erro
 	limit := podLimits(pod).Memory
 	lowersPodLimit := limit > 0 && (current.Memory <= 0 || limit < current.Memory)
 	if lowersPodLimit {
-		errs = append(errs, r.checkUsageBelowLimit("pod", r.cgroup, limit))
+		errs = append(errs, r.checkUsageBelowLimit("pod", r.cgroupPath, limit))
 	}
 
 	for _, a := range resizes {
@@ -234,7 +234,7 @@ func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) erro
 		}
 
 		subject := fmt.Sprintf("container %q", a.container.Name)
-		errs = append(errs, r.checkUsageBelowLimit(subject, r.cgroup+"/"+a.status.ID.ID, limit.Value()))
+		errs = append(errs, r.checkUsageBelowLimit(subject, r.cgroupPath+"/"+a.status.ID.ID, limit.Value()))
 	}
 
 	if err := errors.Join(errs...); err != nil {
@@ -245,7 +245,7 @@ func (r *podResizer) checkMemoryLimits(pod *v1.Pod, resizes []resizeAction) erro
 
 // checkUsageBelowLimit returns an error if a cgroup uses more memory than limit, or if its usage is unknown.
 func (r *podResizer) checkUsageBelowLimit(subject, cgroup string, limit int64) error {
-	usage, err := r.cgroups.readUsage(cgroup)
+	usage, err := r.cgroupOps.readUsage(cgroup)
 	switch {
 	case err != nil:
 		return fmt.Errorf("missing %s memory usage: %w", subject, err)
@@ -256,7 +256,7 @@ func (r *podResizer) checkUsageBelowLimit(subject, cgroup string, limit int64) e
 }
 
 // resizeConditions returns the conditions of a resize that is pending or in progress.
-func (r statusReport) resizeConditions() (conditions []v1.PodCondition) {
+func (r podStatusBuilder) resizeConditions() (conditions []v1.PodCondition) {
 	if p := r.resize.pending; p != nil {
 		conditions = append(conditions, v1.PodCondition{
 			Type:               v1.PodResizePending,
@@ -273,9 +273,9 @@ func (r statusReport) resizeConditions() (conditions []v1.PodCondition) {
 			Status:             v1.ConditionTrue,
 			ObservedGeneration: r.pod.Generation,
 		}
-		if r.resize.failure != "" {
+		if r.resize.lastError != "" {
 			progress.Reason = v1.PodReasonError
-			progress.Message = r.resize.failure
+			progress.Message = r.resize.lastError
 		}
 		conditions = append(conditions, progress)
 	}
@@ -283,7 +283,7 @@ func (r statusReport) resizeConditions() (conditions []v1.PodCondition) {
 }
 
 // isResizeInProgress reports whether the pod or a running container does not have its allocated resources yet.
-func (r statusReport) isResizeInProgress() bool {
+func (r podStatusBuilder) isResizeInProgress() bool {
 	for _, c := range longRunningContainers(r.pod) {
 		if s := r.observed.FindContainerStatusByName(c.Name); s != nil {
 			if differs, _ := needsResize(r.pod, c, s); differs {
@@ -293,20 +293,20 @@ func (r statusReport) isResizeInProgress() bool {
 	}
 
 	// The resources of the pod's cgroup are unknown, so keep the previous condition, or report a failed resize.
-	if r.actuated == nil {
-		_, before := podutil.GetPodConditionFromList(r.old.Conditions, v1.PodResizeInProgress)
-		return before != nil || r.resize.failure != ""
+	if r.cgroupResources == nil {
+		_, before := podutil.GetPodConditionFromList(r.oldStatus.Conditions, v1.PodResizeInProgress)
+		return before != nil || r.resize.lastError != ""
 	}
-	return !apiequality.Semantic.DeepEqual(r.actuated, r.allocated)
+	return !apiequality.Semantic.DeepEqual(r.cgroupResources, r.allocatedResources)
 }
 
 // podResources returns the resources of the pod's cgroup or, before there is one, the allocated resources.
-func (r statusReport) podResources() *v1.ResourceRequirements {
+func (r podStatusBuilder) podResources() *v1.ResourceRequirements {
 	switch {
-	case r.actuated != nil:
-		return r.actuated
-	case r.old.Resources != nil: // unknown: keep what was reported before
-		return r.old.Resources
+	case r.cgroupResources != nil:
+		return r.cgroupResources
+	case r.oldStatus.Resources != nil: // unknown: keep what was reported before
+		return r.oldStatus.Resources
 	}
-	return r.allocated
+	return r.allocatedResources
 }

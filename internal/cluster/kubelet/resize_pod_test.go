@@ -37,7 +37,7 @@ func (b *bench) wish(cpu, memory string) {
 // share is what the pod's cgroup has.
 func (b *bench) share() cgroup.Limits {
 	b.t.Helper()
-	l, err := b.k.pods.services.cgroups.getLimits(b.k.pods.services.runtime.podCgroup(b.id))
+	l, err := b.k.pods.deps.cgroupOps.getLimits(b.k.pods.deps.runtime.podCgroup(b.id))
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -144,9 +144,9 @@ func TestAContainerNeverHasMoreThanItsPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSharing(t, nil)
 		defer b.stop()
-		b.k.pods.services.cgroups.readUsage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
-		limit := b.k.pods.services.cgroups.setLimits
-		b.k.pods.services.cgroups.setLimits = func(path string, l cgroup.Limits) error {
+		b.k.pods.deps.cgroupOps.readUsage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
+		limit := b.k.pods.deps.cgroupOps.setLimits
+		b.k.pods.deps.cgroupOps.setLimits = func(path string, l cgroup.Limits) error {
 			config, _ := b.runtime.ContainerConfig("a")
 			if r := config.Linux.Resources; r.MemoryLimitInBytes > min(b.share().Memory, l.Memory) ||
 				r.CpuQuota > min(b.share().CPUQuota, l.CPUQuota) {
@@ -170,12 +170,12 @@ func TestMemoryInUseIsNotTakenFromAPod(t *testing.T) {
 		var whole atomic.Uint64
 		whole.Store(60 << 20)
 		used := func(path string) (cgroup.Usage, error) {
-			if path == b.k.pods.services.runtime.podCgroup(b.id) {
+			if path == b.k.pods.deps.runtime.podCgroup(b.id) {
 				return cgroup.Usage{Memory: whole.Load()}, nil
 			}
 			return cgroup.Usage{Memory: 1 << 20}, nil
 		}
-		b.k.pods.services.cgroups.readUsage = used
+		b.k.pods.deps.cgroupOps.readUsage = used
 		b.wish("500m", "48Mi")
 		b.sync()
 		refused := func() bool { return b.progress().Reason == v1.PodReasonError }
@@ -189,7 +189,7 @@ func TestMemoryInUseIsNotTakenFromAPod(t *testing.T) {
 		b.stop()
 		b.runtime.EndCrash()
 		b.build()
-		b.k.pods.services.cgroups.readUsage = used // as for the life before
+		b.k.pods.deps.cgroupOps.readUsage = used // as for the life before
 		b.start()
 		time.Sleep(time.Minute)
 		if !b.shares("500m", "64Mi")() || !refused() || !since.Equal(new(b.progress().LastTransitionTime)) {
@@ -211,14 +211,14 @@ func TestANewLifeSetsAPodsLimitsOnceAndSaysNothing(t *testing.T) {
 		b := newSharing(t, nil)
 		defer func() { b.stop() }()
 		time.Sleep(time.Second)
-		b.cgroups.Store(b.k.pods.services.runtime.podCgroup(b.id),
+		b.cgroups.Store(b.k.pods.deps.runtime.podCgroup(b.id),
 			cgroup.Limits{CPUShares: 2, CPUQuota: 10_000, CPUPeriod: 100_000,
 				Memory: 128 << 20})
 		events, writes := b.events.count(""), len(b.writes())
 		b.stop()
 		b.runtime.EndCrash()
 		b.build()
-		b.k.pods.services.cgroups.readUsage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
+		b.k.pods.deps.cgroupOps.readUsage = func(string) (cgroup.Usage, error) { return cgroup.Usage{Memory: 1 << 20}, nil }
 		b.limits = nil
 		b.start()
 		time.Sleep(time.Minute)
@@ -293,7 +293,7 @@ func TestResourcesOfAPodAreItsOwnOrThoseOfItsContainers(t *testing.T) {
 			if c.pod.Limits != nil {
 				pod.Spec.Resources = &c.pod
 			}
-			s := statusReport{pod: pod, observed: observed(pod, "none"), probes: allWell}.computeStatus()
+			s := podStatusBuilder{pod: pod, observed: observed(pod, "none"), probes: allWell}.computeStatus()
 			for what, pair := range map[string][2]v1.ResourceList{
 				"allocated": {s.AllocatedResources, c.requests}, "requests": {s.Resources.Requests, c.requests},
 				"limits": {s.Resources.Limits, c.limits},
@@ -315,7 +315,7 @@ func TestAFailureIsTriedAgainEachFiveSecondsAndNoSooner(t *testing.T) {
 		b := newSharing(t, nil)
 		defer b.stop()
 		var uses atomic.Uint64
-		b.k.pods.services.cgroups.readUsage = func(string) (cgroup.Usage, error) {
+		b.k.pods.deps.cgroupOps.readUsage = func(string) (cgroup.Usage, error) {
 			return cgroup.Usage{Memory: 60<<20 + uses.Add(1)}, nil
 		}
 		b.wish("500m", "48Mi")

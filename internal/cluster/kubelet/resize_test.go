@@ -158,7 +158,7 @@ func TestMemoryInUseIsNotTakenAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newResizable(t)
 		defer b.stop()
-		b.k.pods.services.cgroups.readUsage = func(string) (cgroup.Usage, error) {
+		b.k.pods.deps.cgroupOps.readUsage = func(string) (cgroup.Usage, error) {
 			return cgroup.Usage{Memory: 50 << 20}, nil
 		}
 		progress := func() v1.PodCondition { return conditionOf(b.pod().Status, v1.PodResizeInProgress) }

@@ -70,7 +70,7 @@ func TestWhoAsksForLessMemoryThanOthersEndsFirst(t *testing.T) {
 			pod := simple(v1.RestartPolicyAlways)
 			pod.Spec.Containers[0].Resources = v1.ResourceRequirements{Requests: requests, Limits: limits}
 			b := newBench(t, pod, 1)
-			b.k.pods.services.configs.nodeMemory = 8 << 30
+			b.k.pods.deps.configGenerator.nodeMemory = 8 << 30
 			b.start()
 			defer b.stop()
 			b.within(time.Second, "running", b.running)

@@ -48,7 +48,7 @@ func secretBench(t *testing.T, policy v1.RestartPolicy) (b *bench, volumes strin
 	})
 	b.start()
 	b.within(time.Second, "running", b.running)
-	return b, filepath.Join(b.k.pods.services.volumes.PodDir(pod.UID), "volumes")
+	return b, filepath.Join(b.k.pods.deps.volumes.PodDir(pod.UID), "volumes")
 }
 
 func secret(word string) *v1.Secret {

@@ -28,7 +28,7 @@ func (g *podConfigGenerator) containerSecurityContext(pod *v1.Pod, c *v1.Contain
 	if err := checkNonRoot(pod, c, effective, user); err != nil {
 		return nil, err
 	}
-	if err := g.ids.checkIDs(cmp.Or(effective.RunAsUser, user.uid), effective.RunAsGroup); err != nil {
+	if err := g.mappedIDs.checkIDs(cmp.Or(effective.RunAsUser, user.uid), effective.RunAsGroup); err != nil {
 		return nil, err
 	}
 

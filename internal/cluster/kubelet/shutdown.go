@@ -30,9 +30,9 @@ import (
 // PauseSync keeps the kubelet from syncing its pods until ctx is done, and returns once no sync is in progress.
 // Containers that stop meanwhile are neither restarted nor reported, so a shutdown does not fail or complete a Job.
 func (k *Kubelet) PauseSync(ctx context.Context) {
-	k.pods.services.pauseCount.Add(1)
+	k.pods.deps.pauseCount.Add(1)
 	context.AfterFunc(ctx, func() {
-		k.pods.services.pauseCount.Add(-1)
+		k.pods.deps.pauseCount.Add(-1)
 		for _, w := range k.pods.listWorkers() {
 			w.desired.changed.Notify()
 		}
@@ -119,9 +119,9 @@ func (s Shutdown) RunningPods(ctx context.Context) ([]RunningPod, error) {
 	// Without the API, Events cannot be recorded. Discard them, and pass hook failures to s.Warn instead.
 	noEvents := &recorder{EventRecorderLogger: &record.FakeRecorder{}}
 	stopper := &containerStopper{
-		runtime:  runtime,
-		monitor:  new(probe.Monitor),
-		recorder: noEvents,
+		runtime:      runtime,
+		probeMonitor: new(probe.Monitor),
+		recorder:     noEvents,
 		hooks: &hookRunner{
 			runtime:  runtime,
 			dial:     s.Netns.DialContext,

@@ -41,7 +41,7 @@ func TestAShutdownHonoursHookAndGraceWithoutAKubelet(t *testing.T) {
 				b.start()
 				b.within(time.Second, "running", b.running)
 				if c.unsaved {
-					if err := os.Remove(filepath.Join(b.k.pods.services.volumes.PodDir(pod.UID), stopSpecFile)); err != nil {
+					if err := os.Remove(filepath.Join(b.k.pods.deps.volumes.PodDir(pod.UID), stopSpecFile)); err != nil {
 						t.Error(err)
 					}
 				}

@@ -16,8 +16,8 @@ import (
 	"minato/internal/cluster/kubelet/env"
 )
 
-// podSources provides the data that the environment variables and volumes of pods refer to.
-type podSources struct {
+// podDataSources provides the data that the environment variables and volumes of pods refer to.
+type podDataSources struct {
 	client         kubernetes.Interface
 	services       corelisters.ServiceLister
 	servicesSynced func() bool
@@ -27,7 +27,7 @@ type podSources struct {
 
 // forPod returns the data sources for a pod. ConfigMaps and Secrets are read from the API each time, because a new
 // container must get the newest version.
-func (s *podSources) forPod(ctx context.Context, pod *v1.Pod, ips []string) (env.Sources, error) {
+func (s *podDataSources) forPod(ctx context.Context, pod *v1.Pod, ips []string) (env.Sources, error) {
 	if !s.servicesSynced() {
 		return env.Sources{}, errors.New("services have not yet been read at least once, cannot construct envvars")
 	}

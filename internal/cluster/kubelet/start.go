@@ -46,7 +46,7 @@ func (e *startError) Error() string { return e.reason + ": " + e.message }
 type waitingState struct {
 	reason, message string
 	retryAt         time.Time
-	hash            uint64 // hash of the container spec that failed to start
+	specHash        uint64 // hash of the container spec that failed to start
 }
 
 // podSandbox is the sandbox that a container is started in, together with the pod's addresses, volumes and status.
@@ -61,20 +61,20 @@ type podSandbox struct {
 
 // containerStarter starts containers. All pods share it.
 type containerStarter struct {
-	runtime  *nodeRuntime
-	images   *imagePuller
-	configs  *podConfigGenerator
-	hooks    *hookRunner
-	stopper  *containerStopper
-	recorder *recorder
-	log      *slog.Logger
+	runtime         *nodeRuntime
+	images          *imagePuller
+	configGenerator *podConfigGenerator
+	hooks           *hookRunner
+	stopper         *containerStopper
+	recorder        *recorder
+	log             *slog.Logger
 }
 
 // podStarter starts the containers of one pod, and remembers why some of them do not start.
 type podStarter struct {
 	*containerStarter
-	waiting  map[string]waitingState    // by container name
-	restarts map[string]*restartBackOff // by container name
+	waiting         map[string]waitingState    // by container name
+	restartBackOffs map[string]*restartBackOff // by container name
 }
 
 // tryStart starts one container, unless it is in back-off. If it did not start, wait is the time until the next
@@ -88,7 +88,7 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	// After a failed start, wait for the back-off to expire, unless the container's spec has changed since.
 	hash := kubecontainer.HashContainer(c)
 	state, isWaiting := s.waiting[c.Name]
-	if isWaiting && state.hash == hash && time.Now().Before(state.retryAt) {
+	if isWaiting && state.specHash == hash && time.Now().Before(state.retryAt) {
 		return time.Until(state.retryAt), false // still in back-off
 	}
 
@@ -111,16 +111,16 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	}
 
 	s.waiting[c.Name] = waitingState{
-		reason:  startErr.reason,
-		message: startErr.message,
-		retryAt: startErr.retryAt,
-		hash:    hash,
+		reason:   startErr.reason,
+		message:  startErr.message,
+		retryAt:  startErr.retryAt,
+		specHash: hash,
 	}
 	return max(time.Until(startErr.retryAt), time.Millisecond), false
 }
 
-// clearWaitingOfRunning deletes the waiting state of containers that are now running.
-func (s podStarter) clearWaitingOfRunning(observed *kubecontainer.PodStatus) {
+// clearStaleWaitingStates deletes the waiting state of containers that are now running.
+func (s podStarter) clearStaleWaitingStates(observed *kubecontainer.PodStatus) {
 	for name := range s.waiting {
 		if c := observed.FindContainerStatusByName(name); c != nil && c.State == kubecontainer.ContainerStateRunning {
 			delete(s.waiting, name)
@@ -161,11 +161,11 @@ func (s podStarter) checkRestartBackOff(pod *v1.Pod, c *v1.Container, observed *
 	}
 
 	// A new image or new resources reset the back-off.
-	backOff := s.restarts[c.Name]
+	backOff := s.restartBackOffs[c.Name]
 	spec := c.Image + " " + c.Resources.String()
-	if backOff == nil || backOff.spec != spec {
-		backOff = &restartBackOff{spec: spec}
-		s.restarts[c.Name] = backOff
+	if backOff == nil || backOff.imageAndResources != spec {
+		backOff = &restartBackOff{imageAndResources: spec}
+		s.restartBackOffs[c.Name] = backOff
 	}
 
 	due, ok := backOff.tryRestart(observed.ContainerStatuses[lastExited])
@@ -233,7 +233,7 @@ func (s *containerStarter) createAndStart(ctx context.Context, pod *v1.Pod, c *v
 		}
 	}
 
-	config, err := s.configs.containerConfig(ctx, pod, c, ref, sandbox)
+	config, err := s.configGenerator.containerConfig(ctx, pod, c, ref, sandbox)
 	if err != nil {
 		return "", s.reportFailure(pod, c, "", err, reasonCreateConfigError)
 	}

@@ -35,9 +35,9 @@ const (
 	labelTrial = "minato.io/trial"
 )
 
-// startCheck detects when the node cannot start any pod. It checks the prerequisites that all pods share. After a pod's
+// nodeStartCheck detects when the node cannot start any pod. It checks the prerequisites that all pods share. After a pod's
 // sandbox has failed, it also starts a trial sandbox, to tell a broken pod from a broken machine.
-type startCheck struct {
+type nodeStartCheck struct {
 	checkPrerequisites, runTrial func(context.Context) error
 	sandboxFailed                *atomic.Bool // a sandbox has failed since the last trial
 	nextTrialAt                  time.Time
@@ -45,7 +45,7 @@ type startCheck struct {
 
 // check returns why no pod can start, or nil. If a pod's sandbox has failed, it starts a trial sandbox to find out
 // whether the node is at fault.
-func (c *startCheck) check(ctx context.Context) error {
+func (c *nodeStartCheck) check(ctx context.Context) error {
 	if err := c.checkPrerequisites(ctx); err != nil {
 		return err
 	}
@@ -66,17 +66,17 @@ func (c *startCheck) check(ctx context.Context) error {
 	return nil
 }
 
-// runStartChecks periodically passes the result of a startCheck to Config.OnStartCheck, until ctx is done.
+// runStartChecks periodically passes the result of a nodeStartCheck to Config.OnStartCheck, until ctx is done.
 func (k *Kubelet) runStartChecks(ctx context.Context) {
 	if k.cfg.OnStartCheck == nil {
 		return
 	}
 
-	trial := trialSandbox{k.pods.services.configs}
-	c := startCheck{
+	trial := trialSandbox{k.pods.deps.configGenerator}
+	c := nodeStartCheck{
 		checkPrerequisites: k.cfg.checkPrerequisites,
 		runTrial:           trial.run,
-		sandboxFailed:      &k.pods.services.sandboxFailed,
+		sandboxFailed:      &k.pods.deps.sandboxFailed,
 	}
 	// A crashed process may have left a trial sandbox. If removing it fails, request a trial, which tries again.
 	if err := trial.remove(ctx); err != nil {
@@ -146,10 +146,10 @@ func checkWritable(dir string) error {
 }
 
 // trialSandbox is a minimal sandbox without user settings. Starting it tests whether the node can run pods at all.
-type trialSandbox struct{ configs *podConfigGenerator }
+type trialSandbox struct{ configGenerator *podConfigGenerator }
 
 func (s trialSandbox) cgroupPath() string {
-	return filepath.Join(s.configs.runtime.cgroupRoot, "trial-"+s.configs.runtime.node)
+	return filepath.Join(s.configGenerator.runtime.cgroupRoot, "trial-"+s.configGenerator.runtime.node)
 }
 
 // run starts the sandbox and removes it.
@@ -164,21 +164,21 @@ func (s trialSandbox) run(ctx context.Context) error {
 		return err
 	}
 
-	r := s.configs.runtime
+	r := s.configGenerator.runtime
 	_, err := r.RunPodSandbox(ctx, &cri.PodSandboxConfig{
 		Metadata:    &cri.PodSandboxMetadata{Name: "trial", Namespace: "minato", Uid: r.node},
 		Labels:      map[string]string{labelTrial: r.node},
 		Annotations: map[string]string{cni.AnnotationNode: r.node},
 		Linux: &cri.LinuxPodSandboxConfig{
 			CgroupParent:    s.cgroupPath(),
-			SecurityContext: s.configs.sandboxSecurityContext(new(v1.Pod)),
+			SecurityContext: s.configGenerator.sandboxSecurityContext(new(v1.Pod)),
 		},
 	}, "")
 	return err
 }
 
 func (s trialSandbox) remove(ctx context.Context) error {
-	r := s.configs.runtime
+	r := s.configGenerator.runtime
 	sandboxes, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: map[string]string{labelTrial: r.node}})
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ func TestATrialTellsABrokenPodFromABrokenMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var machine error
 		trials := 0
-		c := startCheck{checkPrerequisites: func(context.Context) error { return nil }, sandboxFailed: new(atomic.Bool),
+		c := nodeStartCheck{checkPrerequisites: func(context.Context) error { return nil }, sandboxFailed: new(atomic.Bool),
 			runTrial: func(context.Context) error { trials++; return machine }}
 		expect := func(what string, want int) {
 			t.Helper()

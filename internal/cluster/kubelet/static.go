@@ -38,7 +38,7 @@ type staticPods struct {
 	recorder *recorder
 	log      *slog.Logger
 
-	started        chan struct{}                    // closed after the first sync
+	firstSyncDone  chan struct{}                    // closed after the first sync
 	wanted         map[types.NamespacedName]*v1.Pod // pods that the manifests define
 	running        map[types.NamespacedName]*v1.Pod // pods that have a worker
 	terminating    map[types.UID]bool               // running pods that were told to stop
@@ -48,16 +48,16 @@ type staticPods struct {
 func newStaticPods(cfg Config, node *nodeUpdater, workers *podWorkers, mirrors *mirrorPods,
 	recorder *recorder) *staticPods {
 	return &staticPods{
-		client:      cfg.Client,
-		node:        node,
-		dir:         cfg.ManifestDir,
-		workers:     workers,
-		mirrors:     mirrors,
-		recorder:    recorder,
-		log:         cfg.Log,
-		started:     make(chan struct{}),
-		running:     make(map[types.NamespacedName]*v1.Pod),
-		terminating: make(map[types.UID]bool),
+		client:        cfg.Client,
+		node:          node,
+		dir:           cfg.ManifestDir,
+		workers:       workers,
+		mirrors:       mirrors,
+		recorder:      recorder,
+		log:           cfg.Log,
+		firstSyncDone: make(chan struct{}),
+		running:       make(map[types.NamespacedName]*v1.Pod),
+		terminating:   make(map[types.UID]bool),
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *staticPods) run(ctx context.Context) {
 
 		if !syncedOnce {
 			syncedOnce = true
-			close(s.started) // lets Kubelet.watchPods look for orphaned pods
+			close(s.firstSyncDone) // lets Kubelet.watchPods look for orphaned pods
 		}
 
 		select {

@@ -32,10 +32,10 @@ const (
 	kindEphemeral
 )
 
-// statusReport holds everything that a pod's status is computed from.
-type statusReport struct {
+// podStatusBuilder holds everything that a pod's status is computed from.
+type podStatusBuilder struct {
 	pod          *v1.Pod
-	old          v1.PodStatus // the last computed status, or the API's if there is none
+	oldStatus    v1.PodStatus // the last computed status, or the API's if there is none
 	observed     *kubecontainer.PodStatus
 	waiting      map[string]waitingState // by container name
 	probes       probeStateFunc
@@ -44,42 +44,42 @@ type statusReport struct {
 	failure      *failureCause // why the node has failed the pod; nil if it has not
 	shuttingDown bool          // the node is shutting down
 
-	resize    resizeState
-	actuated  *v1.ResourceRequirements // resources of the pod's cgroup; nil if unknown
-	allocated *v1.ResourceRequirements // resources that the cgroup should have; set by computeStatus
+	resize             resizeState
+	cgroupResources    *v1.ResourceRequirements // resources of the pod's cgroup; nil if unknown
+	allocatedResources *v1.ResourceRequirements // resources that the cgroup should have; set by computeStatus
 }
 
 // computeStatus computes the status of a pod for the API (generateAPIPodStatus of pkg/kubelet). It is a pure function,
 // except for the transition times of conditions.
-func (r statusReport) computeStatus() v1.PodStatus {
-	r.allocated = podResources(r.pod)
+func (r podStatusBuilder) computeStatus() v1.PodStatus {
+	r.allocatedResources = podResources(r.pod)
 	s := v1.PodStatus{
 		QOSClass:              qos.GetPodQOS(r.pod),
 		ObservedGeneration:    r.pod.Generation,
-		StartTime:             r.old.StartTime,
-		NominatedNodeName:     r.old.NominatedNodeName,
-		Resize:                r.old.Resize,
-		ResourceClaimStatuses: r.old.ResourceClaimStatuses,
+		StartTime:             r.oldStatus.StartTime,
+		NominatedNodeName:     r.oldStatus.NominatedNodeName,
+		Resize:                r.oldStatus.Resize,
+		ResourceClaimStatuses: r.oldStatus.ResourceClaimStatuses,
 	}
 	if s.StartTime == nil {
 		now := metav1.Now()
 		s.StartTime = &now
 	}
 
-	s.InitContainerStatuses = r.containerStatuses(r.pod.Spec.InitContainers, r.old.InitContainerStatuses, kindInit)
-	s.ContainerStatuses = r.containerStatuses(r.pod.Spec.Containers, r.old.ContainerStatuses, kindRegular)
+	s.InitContainerStatuses = r.containerStatuses(r.pod.Spec.InitContainers, r.oldStatus.InitContainerStatuses, kindInit)
+	s.ContainerStatuses = r.containerStatuses(r.pod.Spec.Containers, r.oldStatus.ContainerStatuses, kindRegular)
 	var ephemeral []v1.Container
 	for _, e := range r.pod.Spec.EphemeralContainers {
 		ephemeral = append(ephemeral, v1.Container(e.EphemeralContainerCommon))
 	}
-	s.EphemeralContainerStatuses = r.containerStatuses(ephemeral, r.old.EphemeralContainerStatuses, kindEphemeral)
+	s.EphemeralContainerStatuses = r.containerStatuses(ephemeral, r.oldStatus.EphemeralContainerStatuses, kindEphemeral)
 	r.setReadiness(&s)
 
 	statuses := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
 	initialized := kubecontainer.HasAnyActiveRegularContainerStarted(&r.pod.Spec, r.observed)
 	s.Phase = podPhase(r.pod, statuses, r.stopped, initialized)
-	if isTerminal(r.old.Phase) {
-		s.Phase = r.old.Phase // a terminal phase is final
+	if isTerminal(r.oldStatus.Phase) {
+		s.Phase = r.oldStatus.Phase // a terminal phase is final
 	}
 
 	// If the node has failed the pod, report why. Otherwise the old reason and message last as long as the phase.
@@ -87,11 +87,11 @@ func (r statusReport) computeStatus() v1.PodStatus {
 		s.Phase = v1.PodFailed
 		s.Reason = r.failure.reason
 		s.Message = r.failure.message
-	} else if s.Phase == r.old.Phase {
-		s.Reason, s.Message = r.old.Reason, r.old.Message
+	} else if s.Phase == r.oldStatus.Phase {
+		s.Reason, s.Message = r.oldStatus.Reason, r.oldStatus.Message
 	}
 
-	s.AllocatedResources = r.allocated.Requests
+	s.AllocatedResources = r.allocatedResources.Requests
 	s.Resources = r.podResources()
 	r.setConditions(&s)
 	r.setAddresses(&s)
@@ -101,7 +101,7 @@ func (r statusReport) computeStatus() v1.PodStatus {
 func isTerminal(phase v1.PodPhase) bool { return phase == v1.PodFailed || phase == v1.PodSucceeded }
 
 // setConditions computes the conditions that the kubelet owns, and copies the pod's other conditions unchanged.
-func (r statusReport) setConditions(s *v1.PodStatus) {
+func (r podStatusBuilder) setConditions(s *v1.PodStatus) {
 	for _, c := range r.pod.Status.Conditions {
 		if !isKubeletCondition(c) {
 			s.Conditions = append(s.Conditions, c)
@@ -111,20 +111,20 @@ func (r statusReport) setConditions(s *v1.PodStatus) {
 	// An eviction adds the DisruptionTarget condition, and later statuses keep it.
 	if r.failure != nil && r.failure.disruption != nil {
 		s.Conditions = append(s.Conditions, *r.failure.disruption)
-	} else if c := disruptionCondition(&r.old); c != nil {
+	} else if c := disruptionCondition(&r.oldStatus); c != nil {
 		s.Conditions = append(s.Conditions, *c)
 	}
 
 	statuses := slices.Concat(s.InitContainerStatuses, s.ContainerStatuses)
 	kubeletConditions := []v1.PodCondition{
-		podstatus.GeneratePodReadyToStartContainersCondition(r.pod, &r.old, r.observed),
-		podstatus.GeneratePodInitializedCondition(r.pod, &r.old, statuses, s.Phase),
-		podstatus.GeneratePodReadyCondition(r.pod, &r.old, s.Conditions, statuses, s.Phase),
-		podstatus.GenerateContainersReadyCondition(r.pod, &r.old, statuses, s.Phase),
+		podstatus.GeneratePodReadyToStartContainersCondition(r.pod, &r.oldStatus, r.observed),
+		podstatus.GeneratePodInitializedCondition(r.pod, &r.oldStatus, statuses, s.Phase),
+		podstatus.GeneratePodReadyCondition(r.pod, &r.oldStatus, s.Conditions, statuses, s.Phase),
+		podstatus.GenerateContainersReadyCondition(r.pod, &r.oldStatus, statuses, s.Phase),
 		{
 			Type:               v1.PodScheduled,
 			Status:             v1.ConditionTrue,
-			ObservedGeneration: podutil.CalculatePodConditionObservedGeneration(&r.old, r.pod.Generation, v1.PodScheduled),
+			ObservedGeneration: podutil.CalculatePodConditionObservedGeneration(&r.oldStatus, r.pod.Generation, v1.PodScheduled),
 		},
 	}
 	if !isTerminal(s.Phase) {
@@ -139,7 +139,7 @@ func (r statusReport) setConditions(s *v1.PodStatus) {
 		}
 
 		c.LastTransitionTime = metav1.Now()
-		_, old := podutil.GetPodConditionFromList(r.old.Conditions, c.Type)
+		_, old := podutil.GetPodConditionFromList(r.oldStatus.Conditions, c.Type)
 		// Keep the transition time while the status is unchanged. But replace a time in the future: controllers count
 		// minReadySeconds from it, and would wait too long.
 		if old != nil && old.Status == c.Status && old.LastTransitionTime.Unix() <= c.LastTransitionTime.Unix() {
@@ -166,7 +166,7 @@ func disruptionCondition(s *v1.PodStatus) *v1.PodCondition {
 }
 
 // setAddresses sets the IPs of the pod and of its node.
-func (r statusReport) setAddresses(s *v1.PodStatus) {
+func (r podStatusBuilder) setAddresses(s *v1.PodStatus) {
 	for _, ip := range r.hostIPs {
 		s.HostIPs = append(s.HostIPs, v1.HostIP{IP: ip.String()})
 	}
@@ -182,7 +182,7 @@ func (r statusReport) setAddresses(s *v1.PodStatus) {
 }
 
 // podIPs returns the IPs to report for the pod. A pod that has finished or is terminating keeps its last IPs.
-func (r statusReport) podIPs() []string {
+func (r podStatusBuilder) podIPs() []string {
 	if r.pod.Spec.HostNetwork {
 		var ips []string
 		for _, ip := range r.hostIPs {
@@ -191,13 +191,13 @@ func (r statusReport) podIPs() []string {
 		return ips
 	}
 
-	active := !r.stopped && r.pod.DeletionTimestamp == nil && !isTerminal(r.old.Phase)
+	active := !r.stopped && r.pod.DeletionTimestamp == nil && !isTerminal(r.oldStatus.Phase)
 	if len(r.observed.IPs) > 0 || active {
 		return r.observed.IPs
 	}
 
 	var ips []string
-	for _, ip := range r.old.PodIPs {
+	for _, ip := range r.oldStatus.PodIPs {
 		ips = append(ips, ip.IP)
 	}
 	return ips
@@ -205,7 +205,7 @@ func (r statusReport) podIPs() []string {
 
 // setReadiness sets Started and Ready of each container from its probe results (UpdatePodStatus of
 // pkg/kubelet/prober). An init container that is not a sidecar is ready once it has succeeded.
-func (r statusReport) setReadiness(s *v1.PodStatus) {
+func (r podStatusBuilder) setReadiness(s *v1.PodStatus) {
 	for i := range s.ContainerStatuses {
 		r.applyProbeResults(&s.ContainerStatuses[i])
 	}
@@ -223,7 +223,7 @@ func (r statusReport) setReadiness(s *v1.PodStatus) {
 }
 
 // applyProbeResults sets Started and Ready. Both are false for a container that is not running or not probed yet.
-func (r statusReport) applyProbeResults(c *v1.ContainerStatus) {
+func (r podStatusBuilder) applyProbeResults(c *v1.ContainerStatus) {
 	var started, ready bool
 	if c.State.Running != nil {
 		state, _ := r.probes(trimRuntimePrefix(c.ContainerID))
@@ -234,7 +234,7 @@ func (r statusReport) applyProbeResults(c *v1.ContainerStatus) {
 }
 
 // containerStatuses returns the statuses of the containers of one kind, in the order in which the API shows them.
-func (r statusReport) containerStatuses(
+func (r podStatusBuilder) containerStatuses(
 	specs []v1.Container, old []v1.ContainerStatus, kind containerKind,
 ) []v1.ContainerStatus {
 	byName := make(map[string]*v1.ContainerStatus, len(specs))
@@ -266,7 +266,7 @@ func findContainerStatus(statuses []v1.ContainerStatus, name string) *v1.Contain
 }
 
 // containerStatus computes the API status of a container from its newest instance, if it has one.
-func (r statusReport) containerStatus(
+func (r podStatusBuilder) containerStatus(
 	spec *v1.Container, old *v1.ContainerStatus, kind containerKind,
 ) v1.ContainerStatus {
 	var instances []*kubecontainer.Status
@@ -304,7 +304,7 @@ func (r statusReport) containerStatus(
 
 // missingContainerStatus returns the status of a container that the runtime does not have, because it has not been
 // created yet or was removed.
-func (r statusReport) missingContainerStatus(
+func (r podStatusBuilder) missingContainerStatus(
 	spec *v1.Container, old *v1.ContainerStatus, kind containerKind,
 ) v1.ContainerStatus {
 	status := v1.ContainerStatus{
@@ -356,8 +356,8 @@ func (r statusReport) missingContainerStatus(
 }
 
 // isBlockedByInit reports whether a container could never start, because an earlier init container has not completed.
-func (r statusReport) isBlockedByInit(name string) bool {
-	if _, c := podutil.GetPodCondition(&r.old, v1.PodInitialized); c != nil && c.Status == v1.ConditionTrue {
+func (r podStatusBuilder) isBlockedByInit(name string) bool {
+	if _, c := podutil.GetPodCondition(&r.oldStatus, v1.PodInitialized); c != nil && c.Status == v1.ConditionTrue {
 		return false
 	}
 
@@ -386,7 +386,7 @@ func unknownTermination(message string) *v1.ContainerStateTerminated {
 }
 
 // withWaitingReason adds the waiting reason to the status of a container that should run and cannot be started yet.
-func (r statusReport) withWaitingReason(
+func (r podStatusBuilder) withWaitingReason(
 	spec *v1.Container, status v1.ContainerStatus, kind containerKind,
 ) v1.ContainerStatus {
 	state, ok := r.waiting[spec.Name]

@@ -26,7 +26,7 @@ func conditionOf(s v1.PodStatus, kind v1.PodConditionType) v1.PodCondition {
 
 func TestAWaitingContainerSaysWhy(t *testing.T) {
 	pod := specified("a b", v1.RestartPolicyAlways)
-	r := statusReport{pod: pod, observed: observed(pod, "a:running b:exit1"), probes: allWell,
+	r := podStatusBuilder{pod: pod, observed: observed(pod, "a:running b:exit1"), probes: allWell,
 		waiting: map[string]waitingState{"b": {reason: "CrashLoopBackOff", message: "later"}}}
 	s := r.computeStatus()
 	b := s.ContainerStatuses[1]
@@ -43,7 +43,7 @@ func TestAWaitingContainerSaysWhy(t *testing.T) {
 func TestContainersOfANewPodAreBeingCreatedOrInitialized(t *testing.T) {
 	for containers, want := range map[string]string{"a": "ContainerCreating", "i | a": "PodInitializing"} {
 		pod := specified(containers, v1.RestartPolicyAlways)
-		s := statusReport{pod: pod, observed: observed(pod, "none"), probes: allWell}.computeStatus()
+		s := podStatusBuilder{pod: pod, observed: observed(pod, "none"), probes: allWell}.computeStatus()
 		if w := s.ContainerStatuses[0].State.Waiting; w == nil || w.Reason != want {
 			t.Errorf("%s: %+v, want %s", containers, s.ContainerStatuses[0], want)
 		}
@@ -78,7 +78,7 @@ func TestReadinessIsTheProbesAndTheGates(t *testing.T) {
 				pod.Spec.ReadinessGates = append(pod.Spec.ReadinessGates, v1.PodReadinessGate{ConditionType: gate})
 			}
 			pod.Status.Conditions = c.others
-			s := statusReport{pod: pod, observed: observed(pod, "a:running"),
+			s := podStatusBuilder{pod: pod, observed: observed(pod, "a:running"),
 				probes: func(string) (probe.State, bool) { return c.state, true }}.computeStatus()
 			if got := conditionOf(s, v1.PodReady); got.Status != c.ready || got.Reason != c.reason {
 				t.Errorf("condition %+v", got)
@@ -95,13 +95,13 @@ func TestReadinessIsTheProbesAndTheGates(t *testing.T) {
 
 func TestAConditionKeepsItsTimeUntilItChanges(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyAlways)
-	r := statusReport{pod: pod, observed: observed(pod, "a:running"), probes: allWell}
+	r := podStatusBuilder{pod: pod, observed: observed(pod, "a:running"), probes: allWell}
 	first := r.computeStatus()
 	past := metav1.NewTime(time.Now().Add(-time.Hour))
 	for i := range first.Conditions {
 		first.Conditions[i].LastTransitionTime = past
 	}
-	r.old = first
+	r.oldStatus = first
 	if c := conditionOf(r.computeStatus(), v1.PodReady); !c.LastTransitionTime.Equal(&past) {
 		t.Errorf("time of an unchanged condition is %v", c.LastTransitionTime)
 	}
@@ -116,12 +116,12 @@ func TestAddresses(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyAlways)
 	runtime := observed(pod, "a:running")
 	runtime.IPs = []string{"10.244.1.2", "fd01::2"}
-	s := statusReport{pod: pod, observed: runtime, probes: allWell, hostIPs: node}.computeStatus()
+	s := podStatusBuilder{pod: pod, observed: runtime, probes: allWell, hostIPs: node}.computeStatus()
 	if s.HostIP != "172.30.0.11" || len(s.HostIPs) != 2 || s.PodIP != "10.244.1.2" || len(s.PodIPs) != 2 {
 		t.Errorf("status %+v", s)
 	}
 	pod.Spec.HostNetwork = true
-	if s := (statusReport{pod: pod, observed: runtime, probes: allWell,
+	if s := (podStatusBuilder{pod: pod, observed: runtime, probes: allWell,
 		hostIPs: node}).computeStatus(); s.PodIP != "172.30.0.11" ||
 		s.PodIPs[1].IP != "fd00::11" {
 		t.Errorf("of a hostNetwork pod: %+v", s)
@@ -131,7 +131,8 @@ func TestAddresses(t *testing.T) {
 func TestAPodThatEndedKeepsItsPhaseAndAddress(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyNever)
 	old := v1.PodStatus{Phase: v1.PodSucceeded, PodIPs: []v1.PodIP{{IP: "10.0.0.9"}}}
-	s := statusReport{pod: pod, old: old, observed: observed(pod, "none"), probes: allWell, stopped: true}.computeStatus()
+	s := podStatusBuilder{pod: pod, oldStatus: old, observed: observed(pod, "none"),
+		probes: allWell, stopped: true}.computeStatus()
 	if s.Phase != v1.PodSucceeded || s.PodIP != "10.0.0.9" {
 		t.Errorf("phase %s, address %s", s.Phase, s.PodIP)
 	}
@@ -142,7 +143,7 @@ func TestAContainerThatVanishedHasEndedAndCountsAsARestart(t *testing.T) {
 	old := v1.PodStatus{Phase: v1.PodRunning,
 		ContainerStatuses: []v1.ContainerStatus{{Name: "a", RestartCount: 2,
 			State: v1.ContainerState{Running: &v1.ContainerStateRunning{}}}}}
-	s := statusReport{pod: pod, old: old, observed: observed(pod, "none"), probes: allWell}.computeStatus()
+	s := podStatusBuilder{pod: pod, oldStatus: old, observed: observed(pod, "none"), probes: allWell}.computeStatus()
 	a := s.ContainerStatuses[0]
 	if s.Phase != v1.PodRunning || a.RestartCount != 3 || a.LastTerminationState.Terminated == nil ||
 		a.LastTerminationState.Terminated.ExitCode != 137 {
@@ -167,8 +168,9 @@ func TestOnlyContainersWhoseTurnCameHaveEndedWithTheirPod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			pod := specified(c.containers, v1.RestartPolicyNever)
-			s := statusReport{pod: pod, old: v1.PodStatus{Conditions: c.conditions}, observed: observed(pod, c.runtime),
-				probes: allWell, stopped: true}.computeStatus()
+			s := podStatusBuilder{pod: pod, oldStatus: v1.PodStatus{Conditions: c.conditions},
+				observed: observed(pod, c.runtime),
+				probes:   allWell, stopped: true}.computeStatus()
 			var got []string
 			for _, s := range slices.Concat(s.InitContainerStatuses, s.ContainerStatuses) {
 				switch {
@@ -189,7 +191,7 @@ func TestOnlyContainersWhoseTurnCameHaveEndedWithTheirPod(t *testing.T) {
 
 func TestTheInstanceBeforeIsTheLastState(t *testing.T) {
 	pod := specified("a", v1.RestartPolicyAlways)
-	a := statusReport{pod: pod, observed: observed(pod, "a:running a:exit7"),
+	a := podStatusBuilder{pod: pod, observed: observed(pod, "a:running a:exit7"),
 		probes: allWell}.computeStatus().ContainerStatuses[0]
 	if a.State.Running == nil || a.LastTerminationState.Terminated == nil ||
 		a.LastTerminationState.Terminated.ExitCode != 7 {

@@ -36,13 +36,13 @@ type statusWriter struct {
 // statusEntry tracks the wanted and the stored status of one pod. Both contain only the conditions that the kubelet
 // owns.
 type statusEntry struct {
-	id        podIdentity
-	objectUID types.UID // UID of the pod in the API; empty if the API has no such pod
-	wanted    v1.PodStatus
-	inAPI     v1.PodStatus    // the stored status, as of version
-	version   uint64          // newest resource version seen in the watch or a patch response
-	queued    bool            // wanted may have to be written
-	waiters   []chan struct{} // closed when wanted is written or the pod is gone
+	id            podIdentity
+	objectUID     types.UID // UID of the pod in the API; empty if the API has no such pod
+	wanted        v1.PodStatus
+	stored        v1.PodStatus    // the stored status, as of version
+	storedVersion uint64          // newest resource version seen in the watch or a patch response
+	queued        bool            // wanted may have to be written
+	waiters       []chan struct{} // closed when wanted is written or the pod is gone
 }
 
 func newStatusWriter(client kubernetes.Interface, log *slog.Logger) *statusWriter {
@@ -62,13 +62,13 @@ func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatu
 	}
 	if entry.objectUID != objectUID { // the first time, or a static pod has a new mirror pod
 		entry.objectUID = objectUID
-		entry.inAPI = withoutForeignConditions(pod.Status)
-		entry.version = resourceVersion(pod)
+		entry.stored = withoutForeignConditions(pod.Status)
+		entry.storedVersion = resourceVersion(pod)
 	}
 
 	entry.observePod(pod)
 	entry.wanted = withoutForeignConditions(s)
-	if entry.queued || entry.objectUID == "" || apiequality.Semantic.DeepEqual(entry.inAPI, entry.wanted) {
+	if entry.queued || entry.objectUID == "" || apiequality.Semantic.DeepEqual(entry.stored, entry.wanted) {
 		return
 	}
 
@@ -79,9 +79,9 @@ func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatu
 // observePod records the stored status of pod, unless a newer version is already known. Watch events and patch
 // responses can arrive in any order.
 func (e *statusEntry) observePod(pod *v1.Pod) {
-	if v := resourceVersion(pod); v > e.version {
-		e.inAPI = withoutForeignConditions(pod.Status)
-		e.version = v
+	if v := resourceVersion(pod); v > e.storedVersion {
+		e.stored = withoutForeignConditions(pod.Status)
+		e.storedVersion = v
 	}
 }
 
@@ -187,8 +187,8 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 	w.mu.Lock()
 	id := entry.id
 	sent := entry.wanted
-	versionBefore := entry.version
-	patch, err := statusPatch(entry.objectUID, entry.inAPI, sent)
+	versionBefore := entry.storedVersion
+	patch, err := statusPatch(entry.objectUID, entry.stored, sent)
 	if err != nil || patch == nil {
 		entry.markWritten()
 		w.mu.Unlock()
@@ -217,8 +217,8 @@ func (w *statusWriter) writeStatus(ctx context.Context, entry *statusEntry) erro
 	entry.observePod(patched)
 	// An unchanged resource version means that the API found nothing to change. Treat the sent status as stored, or the
 	// same patch would be sent forever.
-	if entry.version == versionBefore {
-		entry.inAPI = sent
+	if entry.storedVersion == versionBefore {
+		entry.stored = sent
 	}
 	return nil
 }

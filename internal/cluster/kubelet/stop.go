@@ -43,12 +43,12 @@ func gracePeriod(pod *v1.Pod, c *v1.Container, reason killReason) time.Duration 
 
 // containerStopper stops containers gracefully.
 type containerStopper struct {
-	runtime   *nodeRuntime
-	monitor   *probe.Monitor
-	hooks     *hookRunner
-	recorder  *recorder
-	log       *slog.Logger
-	startedAt time.Time // when this kubelet was created
+	runtime          *nodeRuntime
+	probeMonitor     *probe.Monitor
+	hooks            *hookRunner
+	recorder         *recorder
+	log              *slog.Logger
+	kubeletStartedAt time.Time // when this kubelet was created
 
 	waitPodWithdrawn    func(ctx context.Context, namespace, name string) error // Config.WaitPodWithdrawn
 	waitDataplaneSynced func(ctx context.Context) error                         // Config.WaitDataplaneSynced
@@ -65,7 +65,7 @@ func (s *containerStopper) remainingGrace(pod *v1.Pod, grace time.Duration) time
 	}
 
 	requestedAt := pod.DeletionTimestamp.Add(-grace) // DeletionTimestamp is the end of the grace period, in whole seconds
-	if !requestedAt.Before(s.startedAt.Truncate(time.Second)) {
+	if !requestedAt.Before(s.kubeletStartedAt.Truncate(time.Second)) {
 		return grace
 	}
 	return min(grace, max(0, time.Until(pod.DeletionTimestamp.Time)))
@@ -82,7 +82,7 @@ func (s *containerStopper) stopContainer(ctx context.Context, pod *v1.Pod, kill 
 		message = "Stopping container " + kill.container.Name
 	}
 
-	s.monitor.MarkTerminating(kill.id.ID)
+	s.probeMonitor.MarkTerminating(kill.id.ID)
 	s.recorder.containerEvent(pod, kill.container, v1.EventTypeNormal, events.KillingContainer, message)
 
 	start := time.Now()
@@ -138,9 +138,9 @@ const (
 	dataplaneSyncTimeout = 10 * time.Second
 )
 
-// waitWithdrawn delays the stop signal of a deleted pod until no node sends it new connections. Otherwise, connections
+// waitEndpointsWithdrawn delays the stop signal of a deleted pod until no node sends it new connections. Otherwise, connections
 // opened in the meantime would be refused, unless every application had a preStop hook that sleeps.
-func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus) {
+func (s *containerStopper) waitEndpointsWithdrawn(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus) {
 	if s.waitPodWithdrawn == nil || pod.DeletionTimestamp == nil || pod.DeletionGracePeriodSeconds == nil {
 		return
 	}
@@ -171,7 +171,7 @@ func (s *containerStopper) waitWithdrawn(ctx context.Context, pod *v1.Pod, obser
 	}
 	// Let the pod accept its queued connections. With hostNetwork, those of other processes would count too, so skip it.
 	if !pod.Spec.HostNetwork {
-		s.waitAccepted(waitCtx, observed)
+		s.waitPendingConnsAccepted(waitCtx, observed)
 	}
 }
 

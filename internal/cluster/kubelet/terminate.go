@@ -27,7 +27,7 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	}
 
 	w.updateProbes(observed)
-	w.reportUnlessDeleted(observed, podActive)
+	w.reportStatusUnlessDeleted(observed, podActive)
 	if err := w.stopGracefully(ctx, observed); err != nil {
 		return err
 	}
@@ -44,20 +44,20 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	}
 
 	w.updateProbes(observed)
-	w.reportUnlessDeleted(observed, podStopped)
+	w.reportStatusUnlessDeleted(observed, podStopped)
 	if err := w.deleteFromAPI(ctx); err != nil {
 		return err
 	}
 
-	w.statuses.forgetPod(w.id.uid)
+	w.statusWriter.forgetPod(w.id.uid)
 	w.starter.images.forgetPod(w.id.uid)
 	w.tokens.forgetPod(w.id.uid)
 	w.certificates.forgetPod(w.id.uid)
 	return w.disk.removePod(context.WithoutCancel(ctx), w.id, observed) // quick, so it is not canceled
 }
 
-// reportUnlessDeleted reports the status while the API still has the pod.
-func (w *worker) reportUnlessDeleted(observed *kubecontainer.PodStatus, state podRunState) {
+// reportStatusUnlessDeleted reports the status while the API still has the pod.
+func (w *worker) reportStatusUnlessDeleted(observed *kubecontainer.PodStatus, state podRunState) {
 	if _, gone := w.desired.get(); !gone {
 		w.reportStatus(observed, state, nil)
 	}
@@ -72,7 +72,7 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 
 	pod := w.pod
 	go func() { // the loop below only returns once this is done
-		w.stopper.waitWithdrawn(ctx, pod, observed)
+		w.stopper.waitEndpointsWithdrawn(ctx, pod, observed)
 		stopped <- w.stopper.stopAll(ctx, pod, observed)
 	}()
 
@@ -93,7 +93,7 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 
 		if current, err := w.observePod(ctx); err == nil {
 			w.updateProbes(current)
-			w.reportUnlessDeleted(current, podActive)
+			w.reportStatusUnlessDeleted(current, podActive)
 		}
 	}
 }
@@ -118,7 +118,7 @@ func (w *worker) deleteFromAPI(ctx context.Context) error {
 		return nil
 	}
 
-	if err := w.statuses.waitWritten(ctx, w.id.uid); err != nil {
+	if err := w.statusWriter.waitWritten(ctx, w.id.uid); err != nil {
 		return err
 	}
 	if isStatic(w.pod) {

@@ -12,12 +12,12 @@ import (
 	"minato/internal/sys/idmap"
 )
 
-// usableIDs are the user and group IDs that are mapped into this user namespace. They are checked up front, because
+// mappedIDs are the user and group IDs that are mapped into this user namespace. They are checked up front, because
 // runc and chown only report "invalid argument" for any other ID.
-type usableIDs struct{ users, groups idmap.Map }
+type mappedIDs struct{ users, groups idmap.Map }
 
 // checkPod returns an error if the sandbox or the volumes of a pod need a user or group ID that is not mapped.
-func (u usableIDs) checkPod(pod *v1.Pod) error {
+func (u mappedIDs) checkPod(pod *v1.Pod) error {
 	sc := cmp.Or(pod.Spec.SecurityContext, new(v1.PodSecurityContext))
 	err := u.checkIDs(sc.RunAsUser, sc.RunAsGroup)
 	for _, group := range supplementalGroups(sc) {
@@ -31,7 +31,7 @@ func (u usableIDs) checkPod(pod *v1.Pod) error {
 }
 
 // checkIDs returns an error if user or group is set but not mapped.
-func (u usableIDs) checkIDs(user, group *int64) error {
+func (u mappedIDs) checkIDs(user, group *int64) error {
 	const format = "%s %d does not exist in this rootless container; choose an id below %d, or give your account more " +
 		"ids in the host's %s"
 	switch {

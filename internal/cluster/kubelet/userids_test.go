@@ -14,7 +14,7 @@ import (
 )
 
 func TestARootlessNodeNamesTheIDThatItLacks(t *testing.T) {
-	ids := usableIDs{idmap.Parse([]byte("0 1 2000")), idmap.Parse([]byte("0 1 3000"))}
+	ids := mappedIDs{idmap.Parse([]byte("0 1 2000")), idmap.Parse([]byte("0 1 3000"))}
 	for spec, want := range map[string]string{
 		"securityContext: {runAsUser: 1999, runAsGroup: 2999}": "<nil>",
 		"securityContext: {runAsUser: 2000}":                   "user 2000 does not",

@@ -31,40 +31,40 @@ const (
 	evictionGracePeriod = time.Second // how long an evicted pod has to stop
 )
 
-// podServices are the parts of a kubelet that the workers of its pods share.
-type podServices struct {
-	client       kubernetes.Interface
-	runtime      *nodeRuntime
-	disk         podDisk
-	volumes      volumes.Volumes
-	tokens       *tokenCache
-	cgroups      *podCgroups
-	configs      *podConfigGenerator
-	starter      *containerStarter
-	stopper      *containerStopper
-	monitor      *probe.Monitor
-	admission    *admission
-	mirrors      *mirrorPods
-	statuses     *statusWriter
-	recorder     *recorder
-	log          *slog.Logger
-	hostIPs      []netip.Addr
-	shuttingDown *atomic.Bool // see Kubelet.SetShuttingDown
-	pauseCount   atomic.Int32 // see Kubelet.PauseSync
+// workerDeps are the parts of a kubelet that the workers of its pods share.
+type workerDeps struct {
+	client          kubernetes.Interface
+	runtime         *nodeRuntime
+	disk            podDisk
+	volumes         volumes.Volumes
+	tokens          *tokenCache
+	cgroupOps       *cgroupOps
+	configGenerator *podConfigGenerator
+	starter         *containerStarter
+	stopper         *containerStopper
+	probeMonitor    *probe.Monitor
+	admission       *admission
+	mirrors         *mirrorPods
+	statusWriter    *statusWriter
+	recorder        *recorder
+	log             *slog.Logger
+	hostIPs         []netip.Addr
+	shuttingDown    *atomic.Bool // see Kubelet.SetShuttingDown
+	pauseCount      atomic.Int32 // see Kubelet.PauseSync
 
 	certificates  *certificates
-	sandboxFailed atomic.Bool // see startCheck
+	sandboxFailed atomic.Bool // see nodeStartCheck
 }
 
 // worker runs one pod until it is deleted and cleaned up. Other goroutines may only use desired and the resizer's
 // allocation.
 type worker struct {
-	*podServices
-	id      podIdentity
-	desired desiredPod
-	starts  podStarter
-	mounts  podVolumes
-	resizer podResizer
+	*workerDeps
+	id         podIdentity
+	desired    desiredPod
+	podStarter podStarter
+	mounts     podVolumes
+	resizer    podResizer
 
 	apiPod        *v1.Pod // as the API has it; nil if only the runtime has the pod
 	pod           *v1.Pod // apiPod with the resources that are allocated to it
@@ -90,25 +90,25 @@ const (
 	podStopped                    // no container is running or will start
 )
 
-func newWorker(s *podServices, id podIdentity) *worker {
+func newWorker(s *workerDeps, id podIdentity) *worker {
 	return &worker{
-		podServices: s,
-		id:          id,
-		desired:     desiredPod{changed: wake.New()},
-		starts: podStarter{
+		workerDeps: s,
+		id:         id,
+		desired:    desiredPod{changed: wake.New()},
+		podStarter: podStarter{
 			containerStarter: s.starter,
 			waiting:          make(map[string]waitingState),
-			restarts:         make(map[string]*restartBackOff),
+			restartBackOffs:  make(map[string]*restartBackOff),
 		},
-		mounts: podVolumes{Volumes: s.volumes, sources: s.configs.sources, recorder: s.recorder},
+		mounts: podVolumes{Volumes: s.volumes, sources: s.configGenerator.sources, recorder: s.recorder},
 		resizer: podResizer{
-			cgroup:         s.runtime.podCgroup(id),
-			allocationFile: filepath.Join(s.volumes.PodDir(id.uid), "resources.json"),
-			runtime:        s.runtime,
-			cgroups:        s.cgroups,
-			configs:        s.configs,
-			admission:      s.admission,
-			recorder:       s.recorder,
+			cgroupPath:      s.runtime.podCgroup(id),
+			allocationFile:  filepath.Join(s.volumes.PodDir(id.uid), "resources.json"),
+			runtime:         s.runtime,
+			cgroupOps:       s.cgroupOps,
+			configGenerator: s.configGenerator,
+			admission:       s.admission,
+			recorder:        s.recorder,
 		},
 	}
 }
@@ -196,10 +196,10 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 	// From here on, work with the allocated resources, which differ from the spec while a resize is pending.
 	w.pod = w.resizer.allocation.Load().applyTo(w.apiPod)
 	w.updateProbes(observed)
-	w.starts.clearWaitingOfRunning(observed)
+	w.podStarter.clearStaleWaitingStates(observed)
 	w.reportStatus(observed, podActive, nil)
 
-	cause := w.causeToFail()
+	cause := w.reasonToFailPod()
 	if cause != nil || isTerminal(w.status.Phase) {
 		return 0, w.finishPod(ctx, observed, cause)
 	}
@@ -213,7 +213,7 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 		}
 	}
 
-	if err := w.configs.ids.checkPod(w.pod); err != nil {
+	if err := w.configGenerator.mappedIDs.checkPod(w.pod); err != nil {
 		w.recorder.Event(w.pod, v1.EventTypeWarning, events.FailedCreatePodSandBox, err.Error())
 		return 0, err
 	}
@@ -221,8 +221,8 @@ func (w *worker) syncPod(ctx context.Context) (next time.Duration, err error) {
 		return 0, err
 	}
 
-	w.starts.retryLoadedImages(w.pod, w.desired.takeLoadedImages())
-	plan := planPod(w.pod, observed, w.monitor.State)
+	w.podStarter.retryLoadedImages(w.pod, w.desired.takeLoadedImages())
+	plan := planPod(w.pod, observed, w.probeMonitor.State)
 	plan.updatePodLimits = !plan.killPod && w.resizer.needsLimitsUpdate(w.pod)
 	// A resize has failed recently, so leave it out of the plan until its retry is due.
 	if wait := time.Until(w.resizer.retryAt); wait > 0 {
@@ -298,9 +298,9 @@ func activeDeadline(pod *v1.Pod) time.Duration {
 	return time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second
 }
 
-// causeToFail returns why the node has to fail the pod: it was evicted, or its deadline has passed. It returns nil if
+// reasonToFailPod returns why the node has to fail the pod: it was evicted, or its deadline has passed. It returns nil if
 // the pod may keep running.
-func (w *worker) causeToFail() *failureCause {
+func (w *worker) reasonToFailPod() *failureCause {
 	if evicted := w.desired.evictionCause(); evicted != nil {
 		return evicted
 	}
@@ -416,13 +416,13 @@ func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 			c.WasReady = before.Ready
 		}
 
-		w.monitor.Watch(c)
+		w.probeMonitor.Watch(c)
 		probed = append(probed, c.ID)
 	}
 
 	for _, id := range w.probedIDs {
 		if !slices.Contains(probed, id) {
-			w.monitor.Forget(id)
+			w.probeMonitor.Forget(id)
 		}
 	}
 	w.probedIDs = probed
@@ -435,18 +435,18 @@ func (w *worker) reportStatus(observed *kubecontainer.PodStatus, state podRunSta
 		old = w.pod.Status
 	}
 
-	report := statusReport{
-		pod:          w.pod,
-		old:          old,
-		observed:     observed,
-		waiting:      w.starts.waiting,
-		stopped:      state == podStopped,
-		failure:      cause,
-		probes:       w.monitor.State,
-		hostIPs:      w.hostIPs,
-		shuttingDown: w.shuttingDown.Load(),
-		resize:       w.resizer.resizeState,
-		actuated:     w.resizer.actuated,
+	report := podStatusBuilder{
+		pod:             w.pod,
+		oldStatus:       old,
+		observed:        observed,
+		waiting:         w.podStarter.waiting,
+		stopped:         state == podStopped,
+		failure:         cause,
+		probes:          w.probeMonitor.State,
+		hostIPs:         w.hostIPs,
+		shuttingDown:    w.shuttingDown.Load(),
+		resize:          w.resizer.resizeState,
+		cgroupResources: w.resizer.cgroupResources,
 	}
 	w.setStatus(report.computeStatus())
 }
@@ -454,5 +454,5 @@ func (w *worker) reportStatus(observed *kubecontainer.PodStatus, state podRunSta
 func (w *worker) setStatus(s v1.PodStatus) {
 	w.status = s
 	w.hasStatus = true
-	w.statuses.setStatus(w.pod, w.mirrors.objectUID(w.pod), s)
+	w.statusWriter.setStatus(w.pod, w.mirrors.objectUID(w.pod), s)
 }

@@ -85,12 +85,12 @@ func (b *bench) build() {
 		b.t.Fatal(err)
 	}
 	k.recorder.EventRecorderLogger = b.events
-	k.pods.services.cgroups.setLimits = func(path string, l cgroup.Limits) error {
+	k.pods.deps.cgroupOps.setLimits = func(path string, l cgroup.Limits) error {
 		b.limits = append(b.limits, l)
 		b.cgroups.Store(path, l)
 		return nil
 	}
-	k.pods.services.cgroups.getLimits = func(path string) (cgroup.Limits, error) {
+	k.pods.deps.cgroupOps.getLimits = func(path string) (cgroup.Limits, error) {
 		if l, ok := b.cgroups.Load(path); ok {
 			return l.(cgroup.Limits), nil
 		}
@@ -128,14 +128,14 @@ func (b *bench) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	k := b.k
 	var parts sync.WaitGroup
-	parts.Go(func() { k.pods.services.statuses.run(ctx) })
-	parts.Go(func() { k.watcher.run(ctx) })
+	parts.Go(func() { k.pods.deps.statusWriter.run(ctx) })
+	parts.Go(func() { k.runtimeWatcher.run(ctx) })
 	b.ctx = ctx
 	b.stop = sync.OnceFunc(func() {
 		cancel()
 		parts.Wait()
-		k.pods.running.Wait()
-		k.pods.services.monitor.Stop()
+		k.pods.goroutines.Wait()
+		k.pods.deps.probeMonitor.Stop()
 	})
 	b.sync()
 }

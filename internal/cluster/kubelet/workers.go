@@ -20,12 +20,12 @@ import (
 
 // podWorkers holds the worker of each pod of the node. It is safe for concurrent use.
 type podWorkers struct {
-	services     *podServices
+	deps         *workerDeps
 	onWorkerExit func()
 
-	mu      sync.Mutex
-	workers map[types.UID]*worker
-	running sync.WaitGroup
+	mu         sync.Mutex
+	workers    map[types.UID]*worker
+	goroutines sync.WaitGroup
 }
 
 // updatePod passes a version of a pod to its worker, starting the worker if necessary. A nil pod means that the API
@@ -36,9 +36,9 @@ func (p *podWorkers) updatePod(ctx context.Context, id podIdentity, pod *v1.Pod)
 
 	w := p.workers[id.uid]
 	if w == nil {
-		w = newWorker(p.services, id)
+		w = newWorker(p.deps, id)
 		p.workers[id.uid] = w
-		p.running.Go(func() {
+		p.goroutines.Go(func() {
 			w.run(ctx)
 			p.mu.Lock()
 			delete(p.workers, id.uid)
@@ -59,8 +59,8 @@ func (p *podWorkers) markDeleted(uid types.UID) {
 // removeOrphans looks for sandboxes, logs and volumes that an earlier process left behind for pods that are no longer
 // in the API, and starts workers to remove them.
 func (p *podWorkers) removeOrphans(ctx context.Context) {
-	runtime := p.services.runtime
-	log := p.services.log
+	runtime := p.deps.runtime
+	log := p.deps.log
 
 	sandboxes, err := runtime.listNodeSandboxes(ctx)
 	for err != nil && ctx.Err() == nil {
@@ -83,7 +83,7 @@ func (p *podWorkers) removeOrphans(ctx context.Context) {
 			candidates = append(candidates, id)
 		}
 	}
-	for _, uid := range readDirNames(p.services.volumes.Dir, log) {
+	for _, uid := range readDirNames(p.deps.volumes.Dir, log) {
 		candidates = append(candidates, podIdentity{uid: types.UID(uid)})
 	}
 

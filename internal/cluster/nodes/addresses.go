@@ -26,13 +26,13 @@ func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 		return existing, err
 	}
 	// After a restart, continue after the highest address in use.
-	if !n.lastAllocated[family].IsValid() {
-		n.lastAllocated[family] = highest
+	if !n.lastPodAddrs[family].IsValid() {
+		n.lastPodAddrs[family] = highest
 	}
 
 	// Adding the route allocates the address. EEXIST means that another pod has it.
-	for addr := range candidateAddrs(pods, n.lastAllocated[family]) {
-		r := ownRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: l.Attrs().Index, Src: n.Addrs[family].AsSlice()})
+	for addr := range candidateAddrs(pods, n.lastPodAddrs[family]) {
+		r := newOwnedRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: l.Attrs().Index, Src: n.Addrs[family].AsSlice()})
 		err := n.RouteAdd(&r)
 		if errors.Is(err, unix.EEXIST) {
 			continue
@@ -40,7 +40,7 @@ func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 		if err != nil {
 			return netip.Addr{}, fmt.Errorf("add route to pod %s: %w", addr, err)
 		}
-		n.lastAllocated[family] = addr
+		n.lastPodAddrs[family] = addr
 		return addr, nil
 	}
 	return netip.Addr{}, fmt.Errorf("%w in %s", ErrPodCIDRExhausted, pods)

@@ -20,8 +20,8 @@ type AddrPreference struct {
 	LoadBalancerAddrs []netip.Addr   // sample LoadBalancer IPs; the node prefers their network
 }
 
-// machineView is the machine's addresses, default routes and interfaces in one IP family.
-type machineView struct {
+// machineNetConfig is the machine's addresses, default routes and interfaces in one IP family.
+type machineNetConfig struct {
 	networks      []MachineNetwork
 	defaultRoutes []defaultRoute
 	physicalLinks []string // links that lead to other machines, with or without an address
@@ -29,7 +29,7 @@ type machineView struct {
 
 // chooseNetwork returns the network for a Host node. The node stays on its interface, because another one would not
 // reach the machines that use the Services. If the node has to wait for an address, the error is ErrNoNetwork.
-func (m machineView) chooseNetwork(p AddrPreference, family string) (MachineNetwork, error) {
+func (m machineNetConfig) chooseNetwork(p AddrPreference, family string) (MachineNetwork, error) {
 	current, hasCurrent := findNetwork(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
 	if p.Pinned {
 		if !hasCurrent {
@@ -119,7 +119,7 @@ func networkOnSingleLink(networks []MachineNetwork, family string) (MachineNetwo
 }
 
 // defaultRouteNetwork returns the network that the preferred default route uses.
-func (m machineView) defaultRouteNetwork(networks []MachineNetwork) (MachineNetwork, bool) {
+func (m machineNetConfig) defaultRouteNetwork(networks []MachineNetwork) (MachineNetwork, bool) {
 	for _, route := range m.defaultRoutes {
 		usable := filterNetworks(networks, func(n MachineNetwork) bool {
 			return n.Interface == route.link && (!route.source.IsValid() || route.source == n.Addr.Addr())

@@ -16,18 +16,18 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// gateway4 and gateway6 are the default gateways of every pod. No interface has these addresses. Instead, the pod has a
+// podGateway4 and gateway6 are the default gateways of every pod. No interface has these addresses. Instead, the pod has a
 // permanent neighbor entry that maps them to the node's end of its veth pair.
 var (
-	gateway4 = netip.AddrFrom4([4]byte{169, 254, 1, 1})
-	gateway6 = netip.MustParseAddr("fe80::1")
+	podGateway4 = netip.AddrFrom4([4]byte{169, 254, 1, 1})
+	podGateway6 = netip.MustParseAddr("fe80::1")
 )
 
-func (f Family) gateway() netip.Addr {
+func (f Family) podGateway() netip.Addr {
 	if f.isIPv6() {
-		return gateway6
+		return podGateway6
 	}
-	return gateway4
+	return podGateway4
 }
 
 // AttachRequest asks for the link of a pod or, with HostNetwork, for the node's own namespace.
@@ -114,7 +114,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	defer pod.Close()
 
 	// Both ends get their hardware addresses at once, so that each can have a neighbour entry for the other.
-	nodeEnd, podEnd, err := ensureVethPair(vethEnd{n.nsHandle, podLinkName(req.ContainerID), hardwareAddr(gateway4)},
+	nodeEnd, podEnd, err := ensureVethPair(vethEnd{n.nsHandle, podLinkName(req.ContainerID), hardwareAddr(podGateway4)},
 		vethEnd{pod, req.IfName, podHardwareAddr(req.ContainerID)})
 	if err != nil {
 		return AttachResult{}, err
@@ -133,7 +133,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	if err := n.setSysctls(n.ns, sysctls); err != nil {
 		return AttachResult{}, err
 	}
-	if err := n.setLink(nodeEnd, nil); err != nil {
+	if err := n.configureLink(nodeEnd, nil); err != nil {
 		return AttachResult{}, err
 	}
 
@@ -145,7 +145,7 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 			return AttachResult{}, err
 		}
 		result.Addrs = append(result.Addrs, singleIPPrefix(addr))
-		result.Gateways = append(result.Gateways, f.gateway())
+		result.Gateways = append(result.Gateways, f.podGateway())
 		if err := setNeighbour(n.nsHandle, nodeEnd, addr, podEnd); err != nil {
 			return AttachResult{}, err
 		}
@@ -174,7 +174,7 @@ func (pod *nsHandle) configurePodLink(link, nodeEnd netlink.Link, r AttachResult
 	if err := pod.setAddresses(link, r.Addrs); err != nil {
 		return err
 	}
-	if err := pod.setLink(link, nil); err != nil {
+	if err := pod.configureLink(link, nil); err != nil {
 		return err
 	}
 

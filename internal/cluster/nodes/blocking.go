@@ -248,7 +248,7 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 
 	problem.Broken = problem.BlockedPaths != 0
 	if problem.Broken {
-		problem.Text = blockingText(place, ch, strings.Join(problems, ", and "), persistenceAdvice(ch),
+		problem.Text = formatBlockedMessage(place, ch, strings.Join(problems, ", and "), persistenceAdvice(ch),
 			b.fixCommands(ch, problem.BlockedPaths))
 	}
 	return problem, nil
@@ -261,31 +261,31 @@ func (b boundary) trafficAtHook(hook nfnl.Hook) []trafficMatch {
 	case hook == nfnl.Forward:
 		return b.forwardedTraffic()
 	case hook == nfnl.Input && b.hostNode != nil:
-		return []trafficMatch{{src: b.PodCIDR}, {dst: singleIPPrefix(b.hostNode.addr), translated: true}}
+		return []trafficMatch{{src: b.PodCIDR}, {dst: singleIPPrefix(b.hostNode.addr), onlyDNAT: true}}
 	case hook == nfnl.Input:
-		return []trafficMatch{{in: b.hostLink}}
+		return []trafficMatch{{inLink: b.hostLink}}
 	case b.hostNode != nil:
 		return []trafficMatch{{dst: b.PodCIDR}}
 	}
-	return []trafficMatch{{out: b.hostLink}}
+	return []trafficMatch{{outLink: b.hostLink}}
 }
 
 // fixCommands returns the commands that let cluster traffic pass a base chain that blocks the given paths.
 func (b boundary) fixCommands(ch nfnl.Chain, blocked TrafficPath) string {
 	if isFirewalld(ch.Table) {
-		return b.firewalldFix
+		return b.firewalldCommands
 	}
 	traffic := b.trafficAtHook(ch.Hook)
 	// The API reaches the kubelet over loopback, which trafficAtHook does not cover.
 	if blocked&HostToKubelet != 0 && ch.Hook == nfnl.Input {
-		traffic = append(traffic, trafficMatch{in: "lo"})
+		traffic = append(traffic, trafficMatch{inLink: "lo"})
 	} else if blocked&HostToKubelet != 0 {
-		traffic = append(traffic, trafficMatch{out: "lo"})
+		traffic = append(traffic, trafficMatch{outLink: "lo"})
 	}
 	return acceptCommands(b, ch, traffic)
 }
 
-func blockingText(place string, ch nfnl.Chain, problem, advice, fix string) string {
+func formatBlockedMessage(place string, ch nfnl.Chain, problem, advice, fix string) string {
 	return fmt.Sprintf("%s of the nftables table %s %s drops packets, so %s; %schange that, or run: %s", place,
 		ch.Family, ch.Table, problem, advice, fix)
 }

@@ -63,7 +63,7 @@ func TestFirewallsAreNamedIfTheyDrop(t *testing.T) {
 				p, s := attach(t, n, "node1"), netnstest.ServeTCP(t, w.Internet, "s", netnstest.RemoteAddr+":0")
 				look := func(change string) []HostProblem {
 					netnstest.Run(t, w.Host, "sh", "-ec", change)
-					n.reconciler.legacy = legacyResult{}
+					n.reconciler.lastLegacyCheck = legacyIPTablesCheck{}
 					n.reconcile(t.Context(), allChanged)
 					return n.Findings()
 				}
@@ -177,8 +177,8 @@ func TestTheWayFromAPodOfTheHostToTheAPIIsTried(t *testing.T) {
 		}
 		return found
 	}
-	if f := try(); len(f) > 0 || n.reconciler.prober.lastGoodPod.IsHost() {
-		t.Fatalf("got %+v from %s", f, n.reconciler.prober.lastGoodPod)
+	if f := try(); len(f) > 0 || n.reconciler.prober.lastGoodPodNetns.IsHost() {
+		t.Fatalf("got %+v from %s", f, n.reconciler.prober.lastGoodPodNetns)
 	}
 	netnstest.Run(t, w.Host, "iptables", "-t", "raw", "-A", "PREROUTING", "-p", "tcp", "--dport", "6443", "-j", "DROP")
 	if f := try(); len(f) != 1 || !f[0].Broken || f[0].BlockedPaths != PodsToHost {
@@ -199,10 +199,10 @@ func TestPortsOfAHostNodeAreRestored(t *testing.T) {
 	p := withPorts(t, first, "pod")
 	first.Close()
 	n := up(t, c)
-	table := "ip " + portsTable(c.Name)
-	for _, change := range []string{"flush ruleset", "flush table " + table, "flush map " + table + " " + portsSet} {
+	table := "ip " + hostPortTableName(c.Name)
+	for _, change := range []string{"flush ruleset", "flush table " + table, "flush map " + table + " " + hostPortsSet} {
 		netnstest.Run(t, w.Host, "nft", change)
-		n.reconcile(t.Context(), ticked)
+		n.reconcile(t.Context(), intervalElapsed)
 		netnstest.MustEcho(t, w.Internet, "tcp", netnstest.HostAddr+":8080")
 		netnstest.MustEcho(t, w.Host, "udp", "127.0.0.1:5300")
 	}
@@ -215,7 +215,7 @@ func TestPortsOfAHostNodeAreRestored(t *testing.T) {
 	if err := n.Detach(t.Context(), AttachRequest{ContainerID: p.id}); err != nil {
 		t.Fatal(err)
 	}
-	n.reconcile(t.Context(), ticked)
+	n.reconcile(t.Context(), intervalElapsed)
 	if rules := netnstest.Run(t, w.Host, "nft", "list table "+table); strings.Contains(rules, "8080") {
 		t.Errorf("the port of a deleted pod is back:\n%s", rules)
 	}

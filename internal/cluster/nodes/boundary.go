@@ -18,19 +18,19 @@ import (
 // host's nftables table, its firewall rules and its routes are derived from it.
 type boundary struct {
 	Family
-	hostLink     string   // the host's link into the LAN
-	hostPorts    []uint16 // Config.HostPorts
-	zonePort     uint16   // Config.DNSZonePort
-	lanAccess    bool     // Config.LANAccess
-	nodePodCIDRs []netip.Prefix
-	firewalldFix string // the commands that open firewalld
-	addrs        *clusterAddrs
-	hostNode     *hostNodeInfo // nil with virtual nodes
+	hostLink          string   // the host's link into the LAN
+	hostPorts         []uint16 // Config.HostPorts
+	dnsZonePort       uint16   // Config.DNSZonePort
+	lanAccess         bool     // Config.LANAccess
+	nodePodCIDRs      []netip.Prefix
+	firewalldCommands string // the commands that open firewalld
+	addrs             *clusterAddrs
+	hostNode          *hostNodeInfo // nil with virtual nodes
 }
 
 // hostNodeInfo describes a Host node. There is no virtual LAN then, so the boundary is at the pods' interfaces.
 type hostNodeInfo struct {
-	localAddrs localAddrMatcher // the machine's addresses, updated by host.readAddrs
+	localAddrs localAddrMatcher // the machine's addresses, updated by host.refreshLocalAddrs
 	addr       netip.Addr
 	podCIDR    netip.Prefix
 	dnsAddrs   []netip.Addr // DataPath.Addrs
@@ -40,13 +40,13 @@ func newBoundaries(c Config) (boundaries []boundary) {
 	addrs := newClusterAddrs(c)
 	for i, f := range c.Families {
 		b := boundary{
-			Family:       f,
-			hostLink:     HostLinkName(c.Name),
-			hostPorts:    c.HostPorts,
-			lanAccess:    c.LANAccess,
-			zonePort:     c.DNSZonePort,
-			addrs:        addrs,
-			firewalldFix: firewalldOpenCommands(c),
+			Family:            f,
+			hostLink:          HostLinkName(c.Name),
+			hostPorts:         c.HostPorts,
+			lanAccess:         c.LANAccess,
+			dnsZonePort:       c.DNSZonePort,
+			addrs:             addrs,
+			firewalldCommands: firewalldOpenCommands(c),
 		}
 
 		for _, n := range c.Nodes {
@@ -66,27 +66,27 @@ func newBoundaries(c Config) (boundaries []boundary) {
 	return boundaries
 }
 
-// hostPrefix returns the address of the host's link into the LAN.
-func (b boundary) hostPrefix() netip.Prefix { return netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()) }
+// hostLinkAddr returns the address of the host's link into the LAN.
+func (b boundary) hostLinkAddr() netip.Prefix { return netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()) }
 
 // trafficMatch describes traffic that may pass. Empty fields match everything.
 type trafficMatch struct {
-	in, out     string
-	src, dst    netip.Prefix
-	tcpPort     uint16
-	udpPort     uint16 // only in commands for the user
-	established bool   // only packets of established connections
-	// translated matches only connections with DNAT, such as those to a Service or a hostPort.
-	translated bool
+	inLink, outLink string
+	src, dst        netip.Prefix
+	tcpPort         uint16
+	udpPort         uint16 // only in commands for the user
+	onlyEstablished bool   // only packets of established connections
+	// onlyDNAT matches only connections with DNAT, such as those to a Service or a hostPort.
+	onlyDNAT bool
 }
 
 // forwardedTraffic returns the traffic that the host must forward: connections from the cluster and their replies, and
 // with LANAccess also connections from other machines. With a Host node, it includes connections to Services.
 func (b boundary) forwardedTraffic() []trafficMatch {
 	if b.hostNode != nil {
-		return []trafficMatch{{src: b.PodCIDR}, {dst: b.PodCIDR, established: true}, {translated: true}}
+		return []trafficMatch{{src: b.PodCIDR}, {dst: b.PodCIDR, onlyEstablished: true}, {onlyDNAT: true}}
 	}
-	return []trafficMatch{{in: b.hostLink}, {out: b.hostLink, established: !b.lanAccess}}
+	return []trafficMatch{{inLink: b.hostLink}, {outLink: b.hostLink, onlyEstablished: !b.lanAccess}}
 }
 
 // inputTraffic returns the traffic that the host itself must accept, which is connections to HostPorts. A Host node
@@ -96,16 +96,16 @@ func (b boundary) inputTraffic() (traffic []trafficMatch) {
 		for _, a := range b.hostNode.dnsAddrs {
 			traffic = append(traffic, trafficMatch{src: b.PodCIDR, dst: singleIPPrefix(a)})
 		}
-		traffic = append(traffic, trafficMatch{dst: singleIPPrefix(b.hostNode.addr), translated: true},
-			trafficMatch{src: b.hostNode.podCIDR, established: true}) // replies to probes and to the proxy
+		traffic = append(traffic, trafficMatch{dst: singleIPPrefix(b.hostNode.addr), onlyDNAT: true},
+			trafficMatch{src: b.hostNode.podCIDR, onlyEstablished: true}) // replies to probes and to the proxy
 	}
 
 	for _, port := range b.hostPorts {
-		p := trafficMatch{in: b.hostLink, dst: singleIPPrefix(b.HostAddr), tcpPort: port}
+		p := trafficMatch{inLink: b.hostLink, dst: singleIPPrefix(b.HostAddr), tcpPort: port}
 		if b.hostNode != nil {
 			p = trafficMatch{src: b.hostNode.podCIDR, tcpPort: port}
 		} else if b.lanAccess {
-			p.in = ""
+			p.inLink = ""
 		}
 		traffic = append(traffic, p)
 	}
@@ -113,7 +113,7 @@ func (b boundary) inputTraffic() (traffic []trafficMatch) {
 }
 
 // hostNodeRoutes returns the routes that keep a Host node's packets for pods and Services off the default route. With
-// virtual nodes, guardUplink does this.
+// virtual nodes, rejectLeakingTraffic does this.
 func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 	if b.hostNode == nil {
 		return nil
@@ -121,14 +121,14 @@ func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 
 	pods := netlink.Route{Type: unix.RTN_UNREACHABLE, Priority: hostNodeRouteMetric(instance)}
 	for _, p := range subtractPrefixes([]netip.Prefix{b.PodCIDR}, b.hostOwnedRanges()) {
-		routes = append(routes, ownRoute(p, pods))
+		routes = append(routes, newOwnedRoute(p, pods))
 	}
 
 	// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated end on
 	// lo, which drops them.
 	services := netlink.Route{LinkIndex: loopbackIndex, Src: b.hostNode.addr.AsSlice(), MTU: mtu, Priority: pods.Priority}
 	for _, p := range subtractPrefixes(b.serviceRanges(), b.hostOwnedRanges()) {
-		routes = append(routes, ownRoute(p, services))
+		routes = append(routes, newOwnedRoute(p, services))
 	}
 	return routes
 }
@@ -136,11 +136,11 @@ func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 // acceptRule returns a rule that accepts the traffic, in a form that iptables can list.
 func (p trafficMatch) acceptRule() exprs {
 	var x exprs
-	if p.in != "" {
-		x = append(x, matchLink(nfnl.MetaIIFName, nfnl.Equal, p.in)...)
+	if p.inLink != "" {
+		x = append(x, matchLink(nfnl.MetaIIFName, nfnl.Equal, p.inLink)...)
 	}
-	if p.out != "" {
-		x = append(x, matchLink(nfnl.MetaOIFName, nfnl.Equal, p.out)...)
+	if p.outLink != "" {
+		x = append(x, matchLink(nfnl.MetaOIFName, nfnl.Equal, p.outLink)...)
 	}
 	if p.src.IsValid() {
 		x = append(x, matchPrefix(nfnl.SourceOffset(p.src.Addr()), nfnl.Equal, p.src)...)
@@ -152,10 +152,10 @@ func (p trafficMatch) acceptRule() exprs {
 	if p.tcpPort != 0 {
 		x = append(x, matchTCPPort(p.tcpPort)...)
 	}
-	if p.established {
+	if p.onlyEstablished {
 		x = append(x, xtables.MatchState(xtables.StateEstablishedRelated).Expr())
 	}
-	if p.translated {
+	if p.onlyDNAT {
 		x = append(x, xtables.MatchState(xtables.StateDNAT).Expr())
 	}
 	return append(x, accept()...)
@@ -174,14 +174,14 @@ func (p trafficMatch) nftSyntax() string {
 			rule.WriteString(text + " ")
 		}
 	}
-	add(p.in != "", "iifname "+p.in)
-	add(p.out != "", "oifname "+p.out)
+	add(p.inLink != "", "iifname "+p.inLink)
+	add(p.outLink != "", "oifname "+p.outLink)
 	add(p.src.IsValid(), ip+"saddr "+p.src.String())
 	add(p.dst.IsValid(), ip+"daddr "+p.dst.String())
 	add(p.tcpPort != 0, "tcp dport "+strconv.Itoa(int(p.tcpPort)))
 	add(p.udpPort != 0, "udp dport "+strconv.Itoa(int(p.udpPort)))
-	add(p.established, "ct state established,related")
-	add(p.translated, "ct status dnat")
+	add(p.onlyEstablished, "ct state established,related")
+	add(p.onlyDNAT, "ct status dnat")
 	return rule.String() + "accept"
 }
 

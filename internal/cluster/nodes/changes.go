@@ -30,16 +30,16 @@ const (
 	routesChanged              // only those that host.isRelevantRoute accepts
 	ipRulesChanged             // policy routing
 	rulesetChanged             // of nftables, and so of iptables-nft
-	ticked                     // reconcileInterval has passed; only for cheap steps
-	allChanged       = ticked<<1 - 1
+	intervalElapsed            // reconcileInterval has passed; only for cheap steps
+	allChanged       = intervalElapsed<<1 - 1
 )
 
 // changeWatcher collects the kernel's events about interfaces, addresses, routes and policy routing.
 type changeWatcher struct {
-	arrived wake.Signal
-	pending atomic.Uint32
-	socket  *os.File
-	reading sync.WaitGroup
+	eventArrived   wake.Signal
+	pendingChanges atomic.Uint32
+	socket         *os.File
+	readLoop       sync.WaitGroup
 }
 
 // watchChanges starts to collect events. Other programs' routes count only if isRelevant accepts them, so that a
@@ -52,8 +52,8 @@ func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeW
 		return nil, fmt.Errorf("watch the network of this machine: %w", err)
 	}
 
-	c := &changeWatcher{arrived: wake.New(), socket: socket}
-	c.reading.Go(func() {
+	c := &changeWatcher{eventArrived: wake.New(), socket: socket}
+	c.readLoop.Go(func() {
 		buf := make([]byte, 32<<10)
 		for {
 			n, err := c.socket.Read(buf)
@@ -70,8 +70,8 @@ func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeW
 			}
 
 			if changed != 0 {
-				c.pending.Or(uint32(changed))
-				c.arrived.Notify()
+				c.pendingChanges.Or(uint32(changed))
+				c.eventArrived.Notify()
 			}
 		}
 	})
@@ -79,11 +79,11 @@ func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeW
 }
 
 // takePending returns the changes since the last call.
-func (c *changeWatcher) takePending() changeSet { return changeSet(c.pending.Swap(0)) }
+func (c *changeWatcher) takePending() changeSet { return changeSet(c.pendingChanges.Swap(0)) }
 
 func (c *changeWatcher) close() {
 	c.socket.Close()
-	c.reading.Wait()
+	c.readLoop.Wait()
 }
 
 // classifyEvent returns the part that an event has changed, or 0 if the event does not matter.

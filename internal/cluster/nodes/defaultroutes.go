@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// splitDefaults separates the unicast routes that make up a default route from all others.
+// partitionDefaultRoutes separates the unicast routes that make up a default route from all others.
 //
 // VPN clients split their default route so that it wins over the machine's own: into halves, quarters, or a list that
 // omits some networks. Such routes share an interface and a table, and together cover at least half of the internet. A
 // route nested inside one of them does not count, because it leads to a specific network.
-func splitDefaults(routes []netlink.Route) (defaults, others []netlink.Route) {
+func partitionDefaultRoutes(routes []netlink.Route) (defaults, others []netlink.Route) {
 	type routeGroup struct{ family, table, link int }
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST })
 	slices.SortStableFunc(routes, func(a, b netlink.Route) int {

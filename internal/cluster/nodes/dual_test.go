@@ -52,7 +52,7 @@ func attach6(t testing.TB, n *Network, node string) (pod, netip.Addr) {
 	t.Helper()
 	p := attach(t, n, node)
 	r, err := n.Attach(t.Context(), AttachRequest{Node: node, Netns: p.Path(), ContainerID: p.id})
-	if err != nil || len(r.Addrs) != 2 || r.Gateways[1] != gateway6 {
+	if err != nil || len(r.Addrs) != 2 || r.Gateways[1] != podGateway6 {
 		t.Fatalf("got %+v, %v", r, err)
 	}
 	return p, r.Addrs[1].Addr()

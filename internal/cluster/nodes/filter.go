@@ -19,15 +19,15 @@ import (
 //	between other networks everything if the host forwarded already; otherwise only packets from or to a network that
 //	                       the host itself makes, for containers, virtual machines or a tunnel
 
-// guestKinds are the kinds of links that lead to guest networks: those that the host creates for containers, virtual
+// guestLinkKinds are the kinds of links that lead to guest networks: those that the host creates for containers, virtual
 // machines or a tunnel. VLANs, bonds and the like count as hardware, and are not listed.
-var guestKinds = []string{"bridge", "tun", "wireguard", "ovpn"}
+var guestLinkKinds = []string{"bridge", "tun", "wireguard", "ovpn"}
 
 const guestKindsSet = "guest-kinds"
 
 // setTables writes the host's nftables table for each IP family. The tables filter forwarded packets, and masquerade
 // cluster traffic that leaves the machine. Their comments record the host's original sysctls; see originalSysctls.
-// outside is the result of outsideLinks.
+// outside is the result of virtualUplinks.
 func (h *host) setTables(before []sysctlChange, outside []string) error {
 	batch := nfnl.NewBatch()
 	for _, b := range h.boundaries {
@@ -37,11 +37,11 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 			Name:    TableName(h.instance),
 			Comment: encodeSysctls(changed),
 		})
-		t.mayBeSaved = true
+		t.needsSavedCopyRule = true
 		b.addFilterChains(t, len(changed) == 0, outside)
-		b.guardRanges(t)
+		b.addRangeFilterChains(t)
 		if b.hostNode != nil {
-			h.checkSources(t)
+			h.addAntiSpoofingChain(t)
 		}
 		b.clampMSS(t)
 		t.setChain("postrouting", "nat", nfnl.Postrouting, nfnl.PrioritySNAT, b.masqueradeRules()...)
@@ -71,11 +71,11 @@ func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []
 	rules := []exprs{allOf(matchEstablished(), accept())}
 	for _, p := range b.forwardedTraffic() {
 		switch {
-		case p.translated:
+		case p.onlyDNAT:
 			rules = append(rules, allOf(matchDNAT(), accept()))
-		case !p.established && b.hostNode != nil: // the rest of the pod range may be a network of the host
+		case !p.onlyEstablished && b.hostNode != nil: // the rest of the pod range may be a network of the host
 			rules = append(rules, trafficMatch{src: b.hostNode.podCIDR}.acceptRule())
-		case !p.established:
+		case !p.onlyEstablished:
 			rules = append(rules, p.acceptRule())
 		}
 	}
@@ -92,8 +92,8 @@ func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []
 
 	// minato has turned forwarding on, so it must keep the host from routing between its other networks.
 	if !wasForwarding {
-		t.addNameSet(guestKindsSet, guestKinds)
-		rules = append(rules, transitRules(outside)...)
+		t.addNameSet(guestKindsSet, guestLinkKinds)
+		rules = append(rules, networkIsolationRules(outside)...)
 	}
 	t.setChain("forward", "filter", nfnl.Forward, 0, rules...)
 }
@@ -116,10 +116,10 @@ func (b boundary) masqueradeRules() []exprs {
 	}
 }
 
-// transitRules accepts packets from or to a guest network, and drops all other packets between the host's networks.
-func transitRules(outside []string) (rules []exprs) {
+// networkIsolationRules accepts packets from or to a guest network, and drops all other packets between the host's networks.
+func networkIsolationRules(outside []string) (rules []exprs) {
 	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
-		rules = append(rules, trafficMatch{in: name, out: name}.acceptRule())
+		rules = append(rules, trafficMatch{inLink: name, outLink: name}.acceptRule())
 	}
 
 	// Other instances filter the packets of their own links.
@@ -154,9 +154,9 @@ func matchGuestLink(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	return append(match, nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestKindsSet, nfnl.R(0)))
 }
 
-// outsideLinks returns the links that lead outside although their kind is one of guestKinds: a bridge with a network
+// virtualUplinks returns the links that lead outside although their kind is one of guestLinkKinds: a bridge with a network
 // card in it, and a bridge or tunnel with the default route.
-func outsideLinks(host *nsHandle) (names []string, err error) {
+func virtualUplinks(host *nsHandle) (names []string, err error) {
 	links, err := host.listLinks()
 	if err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func outsideLinks(host *nsHandle) (names []string, err error) {
 
 	// Collect the indexes of links with a default route, and of bridges with a network card as a port.
 	outside := map[int]bool{}
-	defaults, _ := splitDefaults(routes)
+	defaults, _ := partitionDefaultRoutes(routes)
 	for _, r := range defaults {
 		outside[r.LinkIndex] = true
 	}
@@ -181,7 +181,7 @@ func outsideLinks(host *nsHandle) (names []string, err error) {
 	}
 
 	for _, l := range links {
-		if outside[l.Attrs().Index] && slices.Contains(guestKinds, linkKind(l)) {
+		if outside[l.Attrs().Index] && slices.Contains(guestLinkKinds, linkKind(l)) {
 			names = append(names, l.Attrs().Name)
 		}
 	}

@@ -37,15 +37,15 @@ func hasChain(chains []nfnl.Chain, name string) bool {
 	return slices.ContainsFunc(chains, func(ch nfnl.Chain) bool { return ch.Name == name })
 }
 
-// chainOpening is the traffic that one chain of iptables must accept.
-type chainOpening struct {
+// allowedChainTraffic is the traffic that one chain of iptables must accept.
+type allowedChainTraffic struct {
 	family  nfnl.Family
 	chain   string
 	traffic []trafficMatch
 }
 
-// chainOpenings returns an opening for each of iptables' chains that the cluster's packets pass.
-func (w firewall) chainOpenings() (openings []chainOpening, err error) {
+// allowedTrafficByChain returns an opening for each of iptables' chains that the cluster's packets pass.
+func (w firewall) allowedTrafficByChain() (openings []allowedChainTraffic, err error) {
 	for _, b := range w.boundaries {
 		chains, err := w.nft.Chains(b.nftFamily(), filterTable)
 		if err != nil {
@@ -64,7 +64,7 @@ func (w firewall) chainOpenings() (openings []chainOpening, err error) {
 			}
 		}
 
-		for _, o := range []chainOpening{{b.nftFamily(), forward, b.forwardedTraffic()},
+		for _, o := range []allowedChainTraffic{{b.nftFamily(), forward, b.forwardedTraffic()},
 			{b.nftFamily(), inputChain, b.inputTraffic()},
 			{b.nftFamily(), outputChain, b.trafficAtHook(nfnl.Output)}} {
 			// Most firewalls let the host send everything, and need no rule for that.
@@ -79,26 +79,26 @@ func (w firewall) chainOpenings() (openings []chainOpening, err error) {
 
 func jumpsToDocker(r nfnl.Rule) bool { return r.JumpTarget() == dockerChain }
 
-// open inserts accepting rules into the chains of iptables. It returns a notice for each other firewall that may drop
+// allowClusterTraffic inserts accepting rules into the chains of iptables. It returns a notice for each other firewall that may drop
 // the nodes' packets.
-func (w firewall) open() ([]Notice, error) {
+func (w firewall) allowClusterTraffic() ([]Notice, error) {
 	if err := w.insertRules(); err != nil {
 		return nil, err
 	}
 	// An error does not keep the cluster from starting. Run tries again, and reports it.
-	_, _ = w.openLegacy(context.Background(), true)
+	_, _ = w.insertLegacyRules(context.Background(), true)
 	return w.foreignFirewallNotices()
 }
 
 // insertRules replaces our rules in iptables' chains.
 func (w firewall) insertRules() error {
-	openings, err := w.chainOpenings()
+	openings, err := w.allowedTrafficByChain()
 	if err != nil {
 		return err
 	}
 
 	b := nfnl.NewBatch()
-	if err := w.deleteRules(b); err != nil {
+	if err := w.addRuleDeletions(b); err != nil {
 		return err
 	}
 
@@ -124,7 +124,7 @@ func (w firewall) insertRules() error {
 // repairRules inserts our rules again if a chain has too few or too many. It does not move them above a rule that the
 // user has inserted, because that would disable the user's rule.
 func (w firewall) repairRules() error {
-	openings, err := w.chainOpenings()
+	openings, err := w.allowedTrafficByChain()
 	if err != nil {
 		return err
 	}
@@ -145,13 +145,13 @@ func (w firewall) repairRules() error {
 // removeRules deletes our rules from all chains of iptables' filter table.
 func (w firewall) removeRules() error {
 	b := nfnl.NewBatch()
-	if err := w.deleteRules(b); err != nil {
+	if err := w.addRuleDeletions(b); err != nil {
 		return err
 	}
-	return errors.Join(w.nft.Commit(b), w.restoreLegacy(context.Background()))
+	return errors.Join(w.nft.Commit(b), w.removeLegacyRules(context.Background()))
 }
 
-func (w firewall) deleteRules(b *nfnl.Batch) error {
+func (w firewall) addRuleDeletions(b *nfnl.Batch) error {
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		rules, err := w.nft.Rules(family, filterTable, "")
 		if err != nil {
@@ -199,7 +199,7 @@ func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 		}
 
 		for _, t := range tables {
-			if needsNoNotice(t) || (isFirewalld(t.Name) && !firewalldRejects) {
+			if isHarmlessTable(t) || (isFirewalld(t.Name) && !firewalldRejects) {
 				continue
 			}
 			chains, err := w.nft.Chains(t.Family, t.Name)
@@ -212,12 +212,12 @@ func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 			}
 		}
 	}
-	return append(notices, w.legacyNotices()...), nil
+	return append(notices, w.legacyIPTablesNotices()...), nil
 }
 
-// needsNoNotice reports whether a table is harmless: either minato already opens it, or it filters only its owner's
+// isHarmlessTable reports whether a table is harmless: either minato already opens it, or it filters only its owner's
 // traffic.
-func needsNoNotice(t nfnl.Table) bool {
+func isHarmlessTable(t nfnl.Table) bool {
 	return (t.Family != nfnl.Inet && t.Name == filterTable) || strings.HasPrefix(t.Name, "minato") ||
 		strings.HasPrefix(t.Name, "docker-") || strings.HasPrefix(t.Name, "kube-")
 }
@@ -226,7 +226,7 @@ func needsNoNotice(t nfnl.Table) bool {
 // whether it does.
 func (b boundary) firewallNotice(t nfnl.Table, chain string) Notice {
 	if isFirewalld(t.Name) {
-		return Notice{"firewalld rejects what the nodes forward.", b.firewalldFix}
+		return Notice{"firewalld rejects what the nodes forward.", b.firewalldCommands}
 	}
 	return Notice{
 		fmt.Sprintf("If the chain %s of the nftables table %s %s drops, the nodes do not reach the outside.", chain,

@@ -53,9 +53,9 @@ func firewalldOpenCommands(c Config) string {
 	return firewallCmd(changes...)
 }
 
-// zoneFlag returns the --zone flag for the zone whose chains an incoming packet has passed. If that is ambiguous, it
+// firewalldZoneFlag returns the --zone flag for the zone whose chains an incoming packet has passed. If that is ambiguous, it
 // returns "", which selects the default zone.
-func zoneFlag(passed map[string]ruleeval.Outcome) (flag string) {
+func firewalldZoneFlag(passed map[string]ruleeval.Outcome) (flag string) {
 	for chain := range passed {
 		rest, incoming := strings.CutPrefix(chain, "filter_IN_")
 		if zone, allows := strings.CutSuffix(rest, "_allow"); incoming && allows && !strings.HasPrefix(zone, "policy_") {

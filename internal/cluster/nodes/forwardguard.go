@@ -21,19 +21,19 @@ import (
 // also records the host's original state, for the next Up or Delete.
 
 const (
-	// guardTable has the prefix of an instance's table, so that earlier releases take it for a running instance and leave
+	// forwardingGuardTable has the prefix of an instance's table, so that earlier releases take it for a running instance and leave
 	// forwarding on. The name cannot collide, because instance names have no underscore.
-	guardTable = "minato-ip_forward"
+	forwardingGuardTable = "minato-ip_forward"
 
-	// This set and this chain store the originalState in the guard table. The table's comment is too short for that.
-	earlierLinksSet = "earlier-links"
-	sysctlsChain    = "original-sysctls" // has no hook; each rule has a parameter in its comment
+	// This set and this chain store the stateBeforeForwarding in the guard table. The table's comment is too short for that.
+	originalGuestLinksSet = "earlier-links"
+	sysctlsChain          = "original-sysctls" // has no hook; each rule has a parameter in its comment
 )
 
-// originalState is how the host was set up in one IP family, before minato turned forwarding on.
-type originalState struct {
-	sysctls []sysctlChange
-	links   []string // see journal.GuestLinks
+// stateBeforeForwarding is how the host was set up in one IP family, before minato turned forwarding on.
+type stateBeforeForwarding struct {
+	sysctls    []sysctlChange
+	guestLinks []string // see journal.GuestLinks
 }
 
 // guestNetwork is a network that the host itself makes, for containers, virtual machines or a tunnel.
@@ -46,7 +46,7 @@ type guestNetwork struct {
 // links returns the names of the network's link and of its ports.
 func (g guestNetwork) links() []string { return append([]string{g.name}, g.ports...) }
 
-// guestNetworks lists the guest networks that are up and have an address. outside holds the names from outsideLinks.
+// guestNetworks lists the guest networks that are up and have an address. outside holds the names from virtualUplinks.
 func guestNetworks(host *nsHandle, outside []string) ([]guestNetwork, error) {
 	links, err := host.listLinks()
 	if err != nil {
@@ -56,7 +56,7 @@ func guestNetworks(host *nsHandle, outside []string) ([]guestNetwork, error) {
 	var guests []guestNetwork
 	for _, link := range links {
 		attrs := link.Attrs()
-		isGuest := slices.Contains(guestKinds, linkKind(link)) && !slices.Contains(outside, attrs.Name)
+		isGuest := slices.Contains(guestLinkKinds, linkKind(link)) && !slices.Contains(outside, attrs.Name)
 		if !isGuest || attrs.Flags&net.FlagUp == 0 {
 			continue
 		}
@@ -90,9 +90,9 @@ func guestLinks(host *nsHandle, outside []string) (names []string, err error) {
 	return names, err
 }
 
-// guestsInFamily returns the guest networks that have an address of a family, and the names from outsideLinks.
+// guestsInFamily returns the guest networks that have an address of a family, and the names from virtualUplinks.
 func (f forwarding) guestsInFamily(ipv6 bool) (guests []guestNetwork, outside []string, err error) {
-	if outside, err = outsideLinks(f.nsHandle); err != nil {
+	if outside, err = virtualUplinks(f.nsHandle); err != nil {
 		return nil, nil, err
 	}
 	guests, err = guestNetworks(f.nsHandle, outside)
@@ -102,10 +102,10 @@ func (f forwarding) guestsInFamily(ipv6 bool) (guests []guestNetwork, outside []
 	return guests, outside, err
 }
 
-// newerGuests returns the guest networks that may rely on minato's forwarding: those that are new, or that have a new
+// guestsNeedingForwarding returns the guest networks that may rely on minato's forwarding: those that are new, or that have a new
 // port. The others have worked without forwarding.
-func newerGuests(guests []guestNetwork, original originalState) (later []guestNetwork) {
-	isNew := func(link string) bool { return !slices.Contains(original.links, link) }
+func guestsNeedingForwarding(guests []guestNetwork, original stateBeforeForwarding) (later []guestNetwork) {
+	isNew := func(link string) bool { return !slices.Contains(original.guestLinks, link) }
 	for _, guest := range guests {
 		if slices.ContainsFunc(guest.links(), isNew) {
 			later = append(later, guest)
@@ -114,23 +114,23 @@ func newerGuests(guests []guestNetwork, original originalState) (later []guestNe
 	return later
 }
 
-func (f forwarding) writeGuard(ipv6 bool, original originalState, outside []string) error {
+func (f forwarding) writeGuardTable(ipv6 bool, original stateBeforeForwarding, outside []string) error {
 	batch := nfnl.NewBatch()
 	t := replaceTable(batch, nfnl.Table{
 		Family:  tableFamily(ipv6),
-		Name:    guardTable,
+		Name:    forwardingGuardTable,
 		Comment: encodeSysctls(original.sysctls),
 	})
-	t.mayBeSaved = true
+	t.needsSavedCopyRule = true
 	original.addToTable(t)
-	t.addNameSet(guestKindsSet, guestKinds)
-	rules := append([]exprs{allOf(matchEstablished(), accept())}, transitRules(outside)...)
+	t.addNameSet(guestKindsSet, guestLinkKinds)
+	rules := append([]exprs{allOf(matchEstablished(), accept())}, networkIsolationRules(outside)...)
 	t.setChain("forward", "filter", nfnl.Forward, 0, rules...)
 	return f.commit(batch)
 }
 
-func (o originalState) addToTable(t tableBuilder) {
-	t.addNameSet(earlierLinksSet, o.links)
+func (o stateBeforeForwarding) addToTable(t tableBuilder) {
+	t.addNameSet(originalGuestLinksSet, o.guestLinks)
 
 	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: sysctlsChain})
 	for _, s := range o.sysctls {
@@ -144,17 +144,17 @@ func (o originalState) addToTable(t tableBuilder) {
 	}
 }
 
-// readGuard returns the state that the guard of a family has recorded, if there is a guard.
-func (f forwarding) readGuard(ipv6 bool) (original originalState, found bool, err error) {
+// readGuardTable returns the state that the guard of a family has recorded, if there is a guard.
+func (f forwarding) readGuardTable(ipv6 bool) (original stateBeforeForwarding, found bool, err error) {
 	tables, err := f.nft.Tables(tableFamily(ipv6))
 	if err != nil {
 		return original, false, err
 	}
-	if !slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == guardTable && !f.isSavedCopy(t) }) {
+	if !slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == forwardingGuardTable && !f.isSavedCopy(t) }) {
 		return original, false, nil
 	}
 
-	rules, err := f.nft.Rules(tableFamily(ipv6), guardTable, sysctlsChain)
+	rules, err := f.nft.Rules(tableFamily(ipv6), forwardingGuardTable, sysctlsChain)
 	if err != nil {
 		return original, false, err
 	}
@@ -164,23 +164,23 @@ func (f forwarding) readGuard(ipv6 bool) (original originalState, found bool, er
 	}
 
 	// Elements calls restart if it has to read the set again from the start.
-	restart := func() { original.links = nil }
-	err = f.nft.Elements(tableFamily(ipv6), guardTable, earlierLinksSet, restart, func(e nfnl.Element) {
-		original.links = append(original.links, string(bytes.TrimRight(e.Key, "\x00")))
+	restart := func() { original.guestLinks = nil }
+	err = f.nft.Elements(tableFamily(ipv6), forwardingGuardTable, originalGuestLinksSet, restart, func(e nfnl.Element) {
+		original.guestLinks = append(original.guestLinks, string(bytes.TrimRight(e.Key, "\x00")))
 	})
 	return original, true, err
 }
 
-func (f forwarding) deleteGuard(ipv6 bool) error {
+func (f forwarding) deleteGuardTable(ipv6 bool) error {
 	batch := nfnl.NewBatch()
-	batch.DeleteTable(tableFamily(ipv6), guardTable)
+	batch.DeleteTable(tableFamily(ipv6), forwardingGuardTable)
 	return f.commit(batch)
 }
 
-// adoptGuard replaces the guard table of a family with the instance's journal and filter. It must run after the filter
+// takeOverGuardTable replaces the guard table of a family with the instance's journal and filter. It must run after the filter
 // is in place, and before the instance enables forwarding.
-func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
-	original, found, err := f.readGuard(ipv6)
+func (f forwarding) takeOverGuardTable(j *journal, ipv6 bool) error {
+	original, found, err := f.readGuardTable(ipv6)
 	if err != nil || !found || len(sysctlsInFamily(j.Sysctls, ipv6)) == 0 {
 		return err
 	}
@@ -191,15 +191,15 @@ func (f forwarding) adoptGuard(j *journal, ipv6 bool) error {
 	}
 
 	if on { // otherwise the user has turned it off, and the guard is outdated
-		if err := j.record(func() { j.GuestLinks = original.links }); err != nil {
+		if err := j.record(func() { j.GuestLinks = original.guestLinks }); err != nil {
 			return err
 		}
 	}
-	return f.deleteGuard(ipv6)
+	return f.deleteGuardTable(ipv6)
 }
 
-// guardNotice tells the user why forwarding stays on, and how to restore the original state.
-func guardNotice(ipv6 bool, dependents []guestNetwork, original originalState) *Notice {
+// forwardingKeptOnNotice tells the user why forwarding stays on, and how to restore the original state.
+func forwardingKeptOnNotice(ipv6 bool, dependents []guestNetwork, original stateBeforeForwarding) *Notice {
 	var settings []string
 	for _, s := range original.sysctls {
 		settings = append(settings, s.Name+"="+s.Before)
@@ -209,22 +209,22 @@ func guardNotice(ipv6 bool, dependents []guestNetwork, original originalState) *
 	return &Notice{
 		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s keeps this machine "+
 			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.MetricLabel(),
-			joinNames(dependents), guardTable),
-		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), family, guardTable),
+			joinGuestNames(dependents), forwardingGuardTable),
+		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), family, forwardingGuardTable),
 	}
 }
 
-// offNotice tells the user that forwarding is off again. It names the guest networks that existed before, because their
+// forwardingOffNotice tells the user that forwarding is off again. It names the guest networks that existed before, because their
 // programs may have restarted since and now rely on forwarding.
-func offNotice(ipv6 bool, guests []guestNetwork) *Notice {
+func forwardingOffNotice(ipv6 bool, guests []guestNetwork) *Notice {
 	if len(guests) == 0 {
 		return nil
 	}
 	return &Notice{Problem: fmt.Sprintf("%s forwarding is off again, as it was before. If %s has come to need it, "+
-		"restart its program", tableFamily(ipv6).MetricLabel(), joinNames(guests))}
+		"restart its program", tableFamily(ipv6).MetricLabel(), joinGuestNames(guests))}
 }
 
-func joinNames(guests []guestNetwork) string {
+func joinGuestNames(guests []guestNetwork) string {
 	var names []string
 	for _, guest := range guests {
 		names = append(names, guest.name)

@@ -68,7 +68,7 @@ func TestDockerThatStartsLaterKeepsItsNetworkUntilItStops(t *testing.T) {
 		c.StateDir = t.TempDir() // as after `minato delete`
 		n = up(t, c)
 		s.expectGuarded(t, "after the next Up")
-		if strings.Contains(rules(t, s.Host), guardTable) {
+		if strings.Contains(rules(t, s.Host), forwardingGuardTable) {
 			t.Error("Up has not adopted the guard")
 		}
 	}
@@ -134,7 +134,7 @@ func TestOnlyANewGuestNetworkKeepsForwardingOn(t *testing.T) {
 			}
 			kept := strings.Count(c.want, "1")
 			said := strings.Count(fmt.Sprint(notices), "stays on")
-			if guards := strings.Count(rules(t, w.Host), guardTable); guards != kept || said != kept {
+			if guards := strings.Count(rules(t, w.Host), forwardingGuardTable); guards != kept || said != kept {
 				t.Errorf("%d guards and the notices %v, want %d of each", guards, notices, kept)
 			}
 		})

@@ -36,7 +36,7 @@ func forwardingSysctlName(ipv6 bool) string {
 // sysctlsInFamily returns the changes of one family.
 func sysctlsInFamily(changes []sysctlChange, ipv6 bool) []sysctlChange {
 	return slices.DeleteFunc(slices.Clone(changes), func(s sysctlChange) bool {
-		return familyPath(s.Name) != familyPath(forwardingSysctlName(ipv6))
+		return sysctlFamilyPrefix(s.Name) != sysctlFamilyPrefix(forwardingSysctlName(ipv6))
 	})
 }
 
@@ -49,9 +49,9 @@ func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
 	return on, err
 }
 
-// recordOriginal writes the host's original state into the journal, unless an earlier Up has done so. If the host
-// forwards without minato, no sysctls are recorded. outside holds the names from outsideLinks.
-func (f forwarding) recordOriginal(j *journal, boundaries []boundary, outside []string) error {
+// recordOriginalState writes the host's original state into the journal, unless an earlier Up has done so. If the host
+// forwards without minato, no sysctls are recorded. outside holds the names from virtualUplinks.
+func (f forwarding) recordOriginalState(j *journal, boundaries []boundary, outside []string) error {
 	if len(j.Sysctls) > 0 {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (f forwarding) recordOriginal(j *journal, boundaries []boundary, outside []
 // originalSysctls returns the parameters of a family that have to be restored later. If minato has turned forwarding on
 // already, they are in the comment of another instance's table, or in the guard.
 func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error) {
-	others, err := f.otherInstances(ipv6)
+	others, err := f.otherInstanceTables(ipv6)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	}
 
 	err = f.ns.Do(func() (err error) {
-		before, err = observeForwarding(ipv6, HostLinkName(f.instance))
+		before, err = snapshotForwardingSysctls(ipv6, HostLinkName(f.instance))
 		return err
 	})
 	if err != nil || len(before) > 0 {
@@ -99,7 +99,7 @@ func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error
 	}
 
 	// Forwarding is on. If minato has left it on for a guest network, the guard table has the original values.
-	guarded, _, err := f.readGuard(ipv6)
+	guarded, _, err := f.readGuardTable(ipv6)
 	return guarded.sysctls, err
 }
 
@@ -117,23 +117,23 @@ func forwardingSysctls(boundaries []boundary, before []sysctlChange) (sysctls []
 	return sysctls
 }
 
-// otherInstances lists the tables of other instances on this host, in one family.
-func (f forwarding) otherInstances(ipv6 bool) ([]nfnl.Table, error) {
-	own := []string{TableName(f.instance), portsTable(f.instance), EgressTable, guardTable}
+// otherInstanceTables lists the tables of other instances on this host, in one family.
+func (f forwarding) otherInstanceTables(ipv6 bool) ([]nfnl.Table, error) {
+	own := []string{TableName(f.instance), hostPortTableName(f.instance), EgressTable, forwardingGuardTable}
 	all, err := f.nft.Tables(tableFamily(ipv6))
 	return slices.DeleteFunc(all, func(t nfnl.Table) bool {
 		return !strings.HasPrefix(t.Name, TableName("")) || slices.Contains(own, t.Name) || f.isSavedCopy(t)
 	}), err
 }
 
-// observeForwarding returns the sysctls to restore after a family's forwarding was turned on, with their current values
+// snapshotForwardingSysctls returns the sysctls to restore after a family's forwarding was turned on, with their current values
 // in the calling thread's namespace. It returns nil if forwarding is on already. It skips ownLink, which will be
 // deleted.
 //
 // Turning forwarding off resets the forwarding of every link to 0 and, for IPv4, accept_redirects of "all" to 1
 // (inet_forward_change in net/ipv4/devinet.c, dev_forward_change in net/ipv6/addrconf.c). So these are recorded too if
 // they have other values.
-func observeForwarding(ipv6 bool, ownLink string) ([]sysctlChange, error) {
+func snapshotForwardingSysctls(ipv6 bool, ownLink string) ([]sysctlChange, error) {
 	forwarding := ipv4ForwardingSysctl
 	conf := "net/ipv4/conf/"
 	if ipv6 {
@@ -200,12 +200,12 @@ func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 // forwarding. For a guest network, it leaves a guard table behind. The notice may be nil.
 func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	// Prefer the guard's record: it is older than the journal, or was written for an older instance.
-	original, guarded, err := f.readGuard(ipv6)
+	original, guarded, err := f.readGuardTable(ipv6)
 	if err != nil {
 		return nil, err
 	}
 	if len(original.sysctls) == 0 {
-		original = originalState{sysctls: sysctlsInFamily(j.Sysctls, ipv6), links: j.GuestLinks}
+		original = stateBeforeForwarding{sysctls: sysctlsInFamily(j.Sysctls, ipv6), guestLinks: j.GuestLinks}
 	}
 	if len(original.sysctls) == 0 {
 		return nil, nil
@@ -225,29 +225,29 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	}
 
 	// Write the guard even if another instance remains. A younger instance cannot tell that a guest network is new.
-	dependents := newerGuests(guests, original)
+	dependents := guestsNeedingForwarding(guests, original)
 	if len(dependents) > 0 {
-		if err := f.writeGuard(ipv6, original, outside); err != nil {
+		if err := f.writeGuardTable(ipv6, original, outside); err != nil {
 			return nil, err
 		}
 	}
 
 	// While another instance remains, forwarding stays on. The last instance restores the sysctls.
-	others, err := f.otherInstances(ipv6)
+	others, err := f.otherInstanceTables(ipv6)
 	if err != nil || len(others) > 0 {
 		return nil, err
 	}
 	if len(dependents) > 0 {
-		return guardNotice(ipv6, dependents, original), nil
+		return forwardingKeptOnNotice(ipv6, dependents, original), nil
 	}
 
 	if err := f.ns.Do(func() error { return restoreSysctls(original.sysctls) }); err != nil {
 		return nil, err
 	}
 	if guarded {
-		err = f.deleteGuard(ipv6)
+		err = f.deleteGuardTable(ipv6)
 	}
-	return offNotice(ipv6, guests), err
+	return forwardingOffNotice(ipv6, guests), err
 }
 
 // restoreSysctls restores sysctls in the namespace of the calling thread, except those that someone has changed since.
@@ -274,5 +274,5 @@ func restoreSysctls(changes []sysctlChange) error {
 	return nil
 }
 
-// familyPath returns the part of a parameter's name that tells its family: net/ipv4 or net/ipv6.
-func familyPath(name string) string { return name[:min(len(name), len("net/ipv4"))] }
+// sysctlFamilyPrefix returns the part of a parameter's name that tells its family: net/ipv4 or net/ipv6.
+func sysctlFamilyPrefix(name string) string { return name[:min(len(name), len("net/ipv4"))] }

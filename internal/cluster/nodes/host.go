@@ -25,7 +25,7 @@ type host struct {
 	journal           *journal
 	tablesFingerprint string   // of the rules, as repairTables last wrote them
 	localAddrsChanged bool     // the tables list outdated addresses
-	uplinks           []string // the outsideLinks that the tables were written for
+	uplinks           []string // the virtualUplinks that the tables were written for
 }
 
 func openHost(c Config) (*host, error) {
@@ -42,13 +42,13 @@ func (h *host) firewall() firewall     { return firewall{h.nsHandle, h.instance,
 // installFilter creates the host's tables. Their filter must exist before the host forwards.
 func (h *host) installFilter(j *journal) (err error) {
 	h.journal = j
-	if h.uplinks, err = outsideLinks(h.nsHandle); err != nil {
+	if h.uplinks, err = virtualUplinks(h.nsHandle); err != nil {
 		return err
 	}
-	if err := h.readAddrs(); err != nil {
+	if err := h.refreshLocalAddrs(); err != nil {
 		return err
 	}
-	if err := h.forwarding().recordOriginal(j, h.boundaries, h.uplinks); err != nil {
+	if err := h.forwarding().recordOriginalState(j, h.boundaries, h.uplinks); err != nil {
 		return err
 	}
 
@@ -59,15 +59,15 @@ func (h *host) installFilter(j *journal) (err error) {
 
 	// The filter is in place now, so it can replace a guard table that an earlier Delete has left.
 	for _, b := range h.boundaries {
-		if err := h.forwarding().adoptGuard(j, b.isIPv6()); err != nil {
+		if err := h.forwarding().takeOverGuardTable(j, b.isIPv6()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// joinLAN creates the host's link into the LAN.
-func (h *host) joinLAN(ctx context.Context, l *lan) error {
+// connectToLAN creates the host's link into the LAN.
+func (h *host) connectToLAN(ctx context.Context, l *lan) error {
 	name := HostLinkName(h.instance)
 	existing, err := h.findLink(name)
 	if err != nil {
@@ -100,7 +100,7 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 	}
 
 	for _, b := range h.boundaries {
-		if own := b.hostPrefix(); !slices.Contains(addrs, own) {
+		if own := b.hostLinkAddr(); !slices.Contains(addrs, own) {
 			addrs = append(addrs, own)
 		}
 		if b.isIPv6() {
@@ -116,13 +116,13 @@ func (h *host) joinLAN(ctx context.Context, l *lan) error {
 
 	// Another program may have deleted the route to the nodes' subnet.
 	for _, b := range h.boundaries {
-		err = errors.Join(err, h.restoreConnected(link, b.hostPrefix()))
+		err = errors.Join(err, h.restoreSubnetRoute(link, b.hostLinkAddr()))
 	}
 	return err
 }
 
-// setOwnRoutes sets the routes of a Host node.
-func (h *host) setOwnRoutes() error {
+// setHostNodeRoutes sets the routes of a Host node.
+func (h *host) setHostNodeRoutes() error {
 	var routes []netlink.Route
 	for _, b := range h.boundaries {
 		routes = append(routes, b.hostNodeRoutes(h.instance)...)
@@ -132,13 +132,13 @@ func (h *host) setOwnRoutes() error {
 
 // enableForwarding sets the routes of the host, turns forwarding on and opens its firewall for the nodes.
 func (h *host) enableForwarding() ([]Notice, error) {
-	if err := errors.Join(h.setOwnRoutes(), h.repairIPRules()); err != nil {
+	if err := errors.Join(h.setHostNodeRoutes(), h.repairIPRules()); err != nil {
 		return nil, err
 	}
 	if err := h.setSysctls(h.ns, forwardingSysctls(h.boundaries, h.originalSysctls)); err != nil {
 		return nil, err
 	}
-	return h.firewall().open()
+	return h.firewall().allowClusterTraffic()
 }
 
 // routeMetric is unique per instance, so that instances with the same ranges keep separate routes.
@@ -178,17 +178,17 @@ func (h *host) deleteLinks() error {
 	return err
 }
 
-// repairLink restores the host's link into the LAN, if there is a LAN.
-func (n *Network) repairLink(ctx context.Context) ([]HostProblem, error) {
+// repairHostLink restores the host's link into the LAN, if there is a LAN.
+func (n *Network) repairHostLink(ctx context.Context) ([]HostProblem, error) {
 	if n.lan == nil {
 		return nil, nil
 	}
-	return nil, n.host.joinLAN(ctx, n.lan)
+	return nil, n.host.connectToLAN(ctx, n.lan)
 }
 
 // repairRoutes restores the routes of the host, and those to the pods of a Host node.
 func (n *Network) repairRoutes() error {
-	err := n.host.setOwnRoutes()
+	err := n.host.setHostNodeRoutes()
 	for _, node := range n.nodes {
 		if node.IsHost {
 			node.mu.Lock()
@@ -199,8 +199,8 @@ func (n *Network) repairRoutes() error {
 	return err
 }
 
-// repairPorts restores the port mappings of a Host node.
-func (n *Network) repairPorts() (err error) {
+// repairHostPorts restores the port mappings of a Host node.
+func (n *Network) repairHostPorts() (err error) {
 	for _, node := range n.nodes {
 		if node.IsHost {
 			node.mu.Lock()
@@ -214,11 +214,11 @@ func (n *Network) repairPorts() (err error) {
 // repairFilter recreates the host's table if it was deleted. A firewall may delete all tables when it reloads, and the
 // host would still forward. It also rewrites the table when the uplinks or the local addresses have changed.
 func (h *host) repairFilter() error {
-	outside, err := outsideLinks(h.nsHandle)
+	outside, err := virtualUplinks(h.nsHandle)
 	if err != nil {
 		return err
 	}
-	if err := h.readAddrs(); err != nil {
+	if err := h.refreshLocalAddrs(); err != nil {
 		return err
 	}
 
@@ -238,22 +238,22 @@ func (h *host) repairFilter() error {
 
 // repairTables rewrites the host's tables when their rules have changed, as after `nft flush table`.
 func (h *host) repairTables() error {
-	now, err := h.readFingerprint()
+	now, err := h.readTablesFingerprint()
 	if err != nil || (now != "" && now == h.tablesFingerprint) {
 		return err
 	}
 	if err := h.setTables(h.originalSysctls, h.uplinks); err != nil {
 		return err
 	}
-	h.tablesFingerprint, err = h.readFingerprint()
+	h.tablesFingerprint, err = h.readTablesFingerprint()
 	return err
 }
 
-// readFingerprint summarizes the rules in the host's tables, to detect changes. It is empty for a saved copy.
-func (h *host) readFingerprint() (all string, err error) {
+// readTablesFingerprint summarizes the rules in the host's tables, to detect changes. It is empty for a saved copy.
+func (h *host) readTablesFingerprint() (all string, err error) {
 	for _, b := range h.boundaries {
 		rules, err := h.nft.Rules(b.nftFamily(), TableName(h.instance), "")
-		if err != nil || fromSavedCopy(rules) {
+		if err != nil || rulesAreFromSavedCopy(rules) {
 			return "", err
 		}
 		all += rulesFingerprint(rules)

@@ -101,7 +101,7 @@ func (h *host) setConntrack(j *journal) error {
 // removeDataPath removes what the data path of a Host node has added to the host, the port mappings of its pods, and
 // its connection tracking parameters, except those that were changed since.
 func (h *host) removeDataPath(j *journal) error {
-	err := h.deleteTables(append([]string{portsTable(h.instance)}, j.DataPath.Tables...)...)
+	err := h.deleteTables(append([]string{hostPortTableName(h.instance)}, j.DataPath.Tables...)...)
 	for _, a := range j.DataPath.Addrs {
 		failed := h.AddrDel(nil, &netlink.Addr{IPNet: toIPNet(singleIPPrefix(a)), LinkIndex: loopbackIndex})
 		if failed != nil && !errors.Is(failed, unix.EADDRNOTAVAIL) {

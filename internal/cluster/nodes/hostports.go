@@ -29,18 +29,18 @@ type PortMapping struct {
 //	own  : address . address           a pod's address twice: the pod connects to itself through a port of the node
 //	sources: link . address             of each pod; see checksPodSources
 const (
-	sourcesSet = "sources"
-	portsSet   = "ports"
-	hairpinSet = "own"
+	podSourcesSet = "sources"
+	hostPortsSet  = "ports"
+	hairpinSet    = "own"
 )
 
-func portsTable(instance string) string { return TableName(instance) + "-ports" }
+func hostPortTableName(instance string) string { return TableName(instance) + "-ports" }
 
-// portMap manages a node's hostPort tables, one for each IP family.
-type portMap struct {
+// hostPortTables manages a node's hostPort tables, one for each IP family.
+type hostPortTables struct {
 	*nsHandle
-	name        string       // the name of the tables
-	addrs       []netip.Addr // the node's address in each family
+	tableName   string       // the name of the tables
+	nodeAddrs   []netip.Addr // the node's address in each family
 	tablesExist bool         // false until there is something to store in them
 	// knownElements has the elements of each family's table by set, to restore them after a firewall has deleted the
 	// table.
@@ -49,13 +49,13 @@ type portMap struct {
 	fingerprints  [2]string           // of each family's rules, after the last repair
 }
 
-func (m *portMap) table(i int) portTable {
-	return portTable{nfnl.Table{Family: nfnl.FamilyOf(m.addrs[i]), Name: m.name}, m.addrs[i], m.localAddrs[i]}
+func (m *hostPortTables) table(i int) hostPortTable {
+	return hostPortTable{nfnl.Table{Family: nfnl.FamilyOf(m.nodeAddrs[i]), Name: m.tableName}, m.nodeAddrs[i], m.localAddrs[i]}
 }
 
 // setMappings replaces the mappings of the pod behind a link. The pod has one address in each family, or none if it
 // is gone. The caller holds the node's mutex.
-func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMapping) error {
+func (m *hostPortTables) setMappings(link string, pod []netip.Prefix, ports []PortMapping) error {
 	if len(ports) == 0 && !m.tablesExist {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMappi
 	// changed collects the new and the old ports of the link, whose conntrack entries become stale.
 	changed := slices.Clone(ports)
 	next := m.knownElements
-	for i := range m.addrs {
+	for i := range m.nodeAddrs {
 		t := m.table(i)
 		t.addRules(b)
 		old := m.knownElements[i]
@@ -92,13 +92,13 @@ func (m *portMap) setMappings(link string, pod []netip.Prefix, ports []PortMappi
 // repair rewrites outdated rules, restores the lost mappings of pods that still exist, and refreshes knownElements. It
 // keeps unknown mappings, because the previous process may have added them while it was being replaced. The caller
 // holds the node's mutex.
-func (m *portMap) repair() error {
+func (m *hostPortTables) repair() error {
 	b := nfnl.NewBatch()
 	next := m.knownElements
 	localAddrs := m.localAddrs
 	var restored []PortMapping
 	var rewritten []int // indexes of the families whose rules are rewritten
-	for i := range m.addrs {
+	for i := range m.nodeAddrs {
 		t := m.table(i)
 		inKernel, err := t.readElements(m.nft)
 		if err != nil {
@@ -149,23 +149,23 @@ func (m *portMap) repair() error {
 	m.localAddrs = localAddrs
 	// Fingerprint the rules as the kernel lists them, for the next comparison.
 	for _, i := range rewritten {
-		rules, _ := m.nft.Rules(m.table(i).Family, m.name, "") // after an error, the next repair writes them again
+		rules, _ := m.nft.Rules(m.table(i).Family, m.tableName, "") // after an error, the next repair writes them again
 		m.fingerprints[i] = rulesFingerprint(rules)
 	}
 	return m.deleteStaleFlows(restored)
 }
 
 // rulesOutdated reports whether the rules of a family's table are missing, were changed, or list old addresses.
-func (m *portMap) rulesOutdated(family int, rules []nfnl.Rule, localAddrs localAddrMatcher) bool {
+func (m *hostPortTables) rulesOutdated(family int, rules []nfnl.Rule, localAddrs localAddrMatcher) bool {
 	return len(rules) == 0 ||
 		rulesFingerprint(rules) != m.fingerprints[family] ||
 		!slices.Equal(localAddrs.prefixes, m.localAddrs[family].prefixes)
 }
 
 // loadExisting finds mappings from an earlier run of this program, and removes those whose pods were deleted since.
-func (m *portMap) loadExisting() error {
+func (m *hostPortTables) loadExisting() error {
 	b := nfnl.NewBatch()
-	for i := range m.addrs {
+	for i := range m.nodeAddrs {
 		t := m.table(i)
 		old, err := t.readElements(m.nft)
 		if err != nil {
@@ -192,17 +192,17 @@ func (m *portMap) loadExisting() error {
 	return m.repair()
 }
 
-// portTable is the table of one family.
-type portTable struct {
+// hostPortTable is the table of one family.
+type hostPortTable struct {
 	nfnl.Table
 	nodeAddr   netip.Addr
 	localAddrs localAddrMatcher
 }
 
 // readElements returns the elements in the kernel by set; none if the table does not exist.
-func (t portTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element, error) {
+func (t hostPortTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element, error) {
 	elements := make(map[string][]nfnl.Element)
-	for _, set := range []string{portsSet, hairpinSet, sourcesSet} {
+	for _, set := range []string{hostPortsSet, hairpinSet, podSourcesSet} {
 		err := conn.Elements(t.Family, t.Name, set, func() { delete(elements, set) }, func(e nfnl.Element) {
 			elements[set] = append(elements[set], nfnl.Element{
 				Key:     slices.Clone(e.Key),
@@ -218,8 +218,8 @@ func (t portTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element, err
 }
 
 // mappingsOfLink returns the node's ports that lead to the pod behind a link.
-func (t portTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (mappings []PortMapping) {
-	for _, e := range old[portsSet] {
+func (t hostPortTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (mappings []PortMapping) {
+	for _, e := range old[hostPortsSet] {
 		after := e.Key[t.nodeAddr.BitLen()/8:] // protocol and port; see portKey
 		if e.Comment == link {
 			mappings = append(mappings, PortMapping{Protocol: after[0], HostPort: binary.BigEndian.Uint16(after[4:])})
@@ -230,7 +230,7 @@ func (t portTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (m
 
 // replaceMappings deletes the old mappings of a link, and those of other links with the same ports and addresses. Then
 // it adds the new mappings. It returns the elements that the table has afterwards.
-func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
+func (t hostPortTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
 	ports []PortMapping) map[string][]nfnl.Element {
 	next := map[string][]nfnl.Element{}
 	wanted := map[string][]nfnl.Element{}
@@ -239,7 +239,7 @@ func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element,
 			key := portKey(addr, p.Protocol, p.HostPort)
 			// The value is the pod's address and port, padded to 4 bytes.
 			target := append(pod.AsSlice(), binary.BigEndian.AppendUint16(nil, p.PodPort)...)
-			wanted[portsSet] = append(wanted[portsSet], nfnl.Element{Key: key, Data: append(target, 0, 0), Comment: link})
+			wanted[hostPortsSet] = append(wanted[hostPortsSet], nfnl.Element{Key: key, Data: append(target, 0, 0), Comment: link})
 		}
 	}
 
@@ -247,7 +247,7 @@ func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element,
 		wanted[hairpinSet] = []nfnl.Element{{Key: append(pod.AsSlice(), pod.AsSlice()...), Comment: link}}
 	}
 	if t.checksPodSources() && pod.IsValid() {
-		wanted[sourcesSet] = []nfnl.Element{sourceElement(link, pod)}
+		wanted[podSourcesSet] = []nfnl.Element{podSourceElement(link, pod)}
 	}
 
 	for set, elements := range old {
@@ -269,7 +269,7 @@ func (t portTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element,
 }
 
 // hostAddrs returns the host addresses of a mapping that belong to the table's family.
-func (t portTable) hostAddrs(p PortMapping) []netip.Addr {
+func (t hostPortTable) hostAddrs(p PortMapping) []netip.Addr {
 	switch {
 	case p.HostAddr.IsValid() && !p.HostAddr.IsUnspecified() && p.HostAddr.Is4() != t.nodeAddr.Is4():
 		return nil
@@ -283,7 +283,7 @@ func (t portTable) hostAddrs(p PortMapping) []netip.Addr {
 
 var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// portKey returns a key of portsSet. nftables pads each part of a concatenation to 4 bytes.
+// portKey returns a key of hostPortsSet. nftables pads each part of a concatenation to 4 bytes.
 func portKey(addr netip.Addr, protocol uint8, port uint16) []byte {
 	return append(addr.AsSlice(), protocol, 0, 0, 0, byte(port>>8), byte(port), 0, 0)
 }
@@ -297,14 +297,14 @@ func usesLoopback(ports []PortMapping) bool {
 }
 
 // addRules creates the table or replaces its rules. It does not touch the elements.
-func (t portTable) addRules(b *nfnl.Batch) {
+func (t hostPortTable) addRules(b *nfnl.Batch) {
 	addr, kind := t.nodeAddr, addrType(t.nodeAddr)
 	addrLen := uint32(addr.BitLen() / 8)
 	addrRegisters := int(addrLen / 4) // a register holds 4 bytes
 	b.AddTable(t.Table)
 	tbl := tableBuilder{Batch: b, Table: t.Table}
 	tbl.addSet(nfnl.Set{
-		Name:     portsSet,
+		Name:     hostPortsSet,
 		Flags:    nfnl.Map,
 		KeyType:  nfnl.Concat(kind, nfnl.TypeProto, nfnl.TypePort),
 		KeyLen:   addrLen + 8,
@@ -321,11 +321,11 @@ func (t portTable) addRules(b *nfnl.Batch) {
 	toPod := t.localAddrs.rules(exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), addrLen, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(addrRegisters)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(addrRegisters+1)),
-		nfnl.LookupMap(portsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*addrRegisters+2)),
+		nfnl.LookupMap(hostPortsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*addrRegisters+2)),
 	})
 
-	tbl.setChain("prerouting", "nat", nfnl.Prerouting, portsPriority, toPod...)
-	tbl.setChain("output", "nat", nfnl.Output, portsPriority, toPod...)
+	tbl.setChain("prerouting", "nat", nfnl.Prerouting, hostPortPriority, toPod...)
+	tbl.setChain("output", "nat", nfnl.Output, hostPortPriority, toPod...)
 
 	// SNAT connections from a pod to itself, and from the node's loopback.
 	asNode := exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))}
@@ -337,7 +337,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 
 	rules := []exprs{allOf(toItself, asNode)}
 	// The guard chain drops packets with a spoofed source, and packets to 127.0.0.0/8 that do not come from lo.
-	guard := t.sourceRules(tbl)
+	guard := t.antiSpoofingRules(tbl)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)
 		fromLoopback := allOf(matchPrefix(nfnl.SourceOffset(addr), nfnl.Equal, loopback),
@@ -354,7 +354,7 @@ func (t portTable) addRules(b *nfnl.Batch) {
 
 // deleteStaleFlows deletes the UDP and SCTP conntrack entries for ports whose mapping has changed. Otherwise their
 // packets would keep following the old mapping.
-func (m *portMap) deleteStaleFlows(ports []PortMapping) (err error) {
+func (m *hostPortTables) deleteStaleFlows(ports []PortMapping) (err error) {
 	for _, protocol := range []uint8{unix.IPPROTO_UDP, unix.IPPROTO_SCTP} {
 		isChanged := func(port uint16) bool {
 			return slices.ContainsFunc(ports,
@@ -364,7 +364,7 @@ func (m *portMap) deleteStaleFlows(ports []PortMapping) (err error) {
 			continue
 		}
 
-		for _, addr := range m.addrs {
+		for _, addr := range m.nodeAddrs {
 			var old []nfnl.Flow
 			err = errors.Join(err, m.nft.Flows(nfnl.FamilyOf(addr), protocol, func(flow nfnl.Flow) {
 				if to := flow.Dst; isChanged(to.Port()) && (to.Addr() == addr || to.Addr().IsLoopback()) {

@@ -157,7 +157,7 @@ func TestAPodDoesNotReachItsNodesLoopback(t *testing.T) {
 	}
 	deadline := time.Now().Add(netnstest.LongTimeout)
 	for {
-		chain := netnstest.Run(t, nodeNetns(t, n, "node1"), "nft", "list", "chain", "ip", portsTable(c.Name), "guard")
+		chain := netnstest.Run(t, nodeNetns(t, n, "node1"), "nft", "list", "chain", "ip", hostPortTableName(c.Name), "guard")
 		if strings.Contains(chain, "packets 1 ") && strings.Contains(chain, "drop") {
 			return
 		}
@@ -190,7 +190,7 @@ func sendTo(dst, src netip.Addr) error {
 	binary.BigEndian.PutUint16(packet[10:], ^uint16(sum+sum>>16))
 	packet[21], packet[23], packet[25] = 53, 53, 8                                 // ports, length
 	to := &unix.SockaddrLinklayer{Protocol: 0x0008, Ifindex: link.Index, Halen: 6} // ETH_P_IP
-	copy(to.Addr[:], hardwareAddr(gateway4))
+	copy(to.Addr[:], hardwareAddr(podGateway4))
 	return unix.Sendto(fd, packet, 0, to)
 }
 
@@ -205,7 +205,7 @@ func TestAMappingIsAtTheAddressThatItNames(t *testing.T) {
 	node := netip.MustParseAddr("172.30.0.11")
 	for host, want := range map[string]int{"": 2, "0.0.0.0": 2, "127.0.0.1": 1, "172.30.0.11": 1, "fd00::1": 0} {
 		addr, _ := netip.ParseAddr(host)
-		if got := (portTable{nodeAddr: node}).hostAddrs(PortMapping{HostAddr: addr}); len(got) != want {
+		if got := (hostPortTable{nodeAddr: node}).hostAddrs(PortMapping{HostAddr: addr}); len(got) != want {
 			t.Errorf("%q: %v, want %d", host, got, want)
 		}
 	}

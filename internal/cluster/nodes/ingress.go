@@ -23,27 +23,27 @@ type IngressExposure struct {
 
 // WatchIngress makes Run report the firewalls that block the ports of Ingresses. Run calls current every second.
 func (n *Network) WatchIngress(current func() IngressExposure) {
-	n.reconciler.ingress.current.Store(&current)
+	n.reconciler.ingressChecker.getExposure.Store(&current)
 }
 
 // ingressPortChecker finds the Ingress ports that a firewall blocks. They are ports of the machine itself, so only the
 // user may open them.
 type ingressPortChecker struct {
-	current atomic.Pointer[func() IngressExposure]
+	getExposure atomic.Pointer[func() IngressExposure]
 	IngressExposure
 }
 
 // refresh reports whether the Ingress has changed.
 func (in *ingressPortChecker) refresh() bool {
 	before := in.IngressExposure
-	if current := in.current.Load(); current != nil {
+	if current := in.getExposure.Load(); current != nil {
 		in.IngressExposure = (*current)()
 	}
 	return in.IngressExposure != before
 }
 
-// findBlocked returns the reconcile step that checks the ports.
-func (in *ingressPortChecker) findBlocked(h *host) func(context.Context) ([]HostProblem, error) {
+// stepFunc returns the reconcile step that checks the ports.
+func (in *ingressPortChecker) stepFunc(h *host) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) (found []HostProblem, err error) {
 		for _, b := range h.boundaries {
 			if b.hostNode == nil || in.IngressExposure == (IngressExposure{}) {
@@ -118,20 +118,20 @@ func (in IngressExposure) checkChain(
 		return HostProblem{}, nil
 	}
 
-	advice, fix := openPortsFix(b, ch, visited, names, traffic)
+	advice, fix := openPortsCommands(b, ch, visited, names, traffic)
 	problem := "other machines do not reach Ingresses at port " + strings.Join(names, " and ") + " of this machine"
-	return HostProblem{Broken: allDropped, Text: blockingText(place, ch, problem, advice, fix)}, nil
+	return HostProblem{Broken: allDropped, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
 }
 
-// openPortsFix returns the commands that open ports of the machine, and advice on making them permanent. names lists
+// openPortsCommands returns the commands that open ports of the machine, and advice on making them permanent. names lists
 // the ports as in "80/tcp". visited has the chains that a dropped packet has passed, which reveal ufw or firewalld's
 // zone.
-func openPortsFix(b boundary, ch nfnl.Chain, visited map[string]ruleeval.Outcome, names []string,
+func openPortsCommands(b boundary, ch nfnl.Chain, visited map[string]ruleeval.Outcome, names []string,
 	traffic []trafficMatch) (advice, fix string) {
 	advice = persistenceAdvice(ch)
 	fix = acceptCommands(b, ch, traffic)
 	if isFirewalld(ch.Table) {
-		fix = firewallCmd(zoneFlag(visited) + "--add-port=" + strings.Join(names, " --add-port="))
+		fix = firewallCmd(firewalldZoneFlag(visited) + "--add-port=" + strings.Join(names, " --add-port="))
 	} else if visited["ufw-user-input"] != (ruleeval.Outcome{}) || visited["ufw6-user-input"] != (ruleeval.Outcome{}) {
 		advice = ""
 		fix = "ufw allow " + strings.Join(names, "; ufw allow ")

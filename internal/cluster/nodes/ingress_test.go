@@ -41,7 +41,7 @@ func TestABlockedIngressPortIsNamedWithItsCure(t *testing.T) {
 				t.Fatalf("without an Ingress: %+v", n.Findings())
 			}
 			n.WatchIngress(func() IngressExposure { return IngressExposure{[2]uint16{80, 443}, tt.balanced} })
-			n.reconcile(t.Context(), ticked)
+			n.reconcile(t.Context(), intervalElapsed)
 			found := n.Findings()
 			if len(found) != 1 || found[0].Broken != tt.broken || !strings.Contains(found[0].Text, "run: "+tt.cure) {
 				t.Fatalf("got %+v", found)

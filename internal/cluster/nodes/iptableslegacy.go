@@ -19,8 +19,8 @@ import (
 // in use, minato runs its commands to insert the same rules as for iptables-nft.
 
 const (
-	legacyInterval = 3 * time.Second
-	legacyTimeout  = 5 * time.Second
+	legacyCheckInterval  = 3 * time.Second
+	legacyCommandTimeout = 5 * time.Second
 )
 
 // iptablesLegacy is iptables-legacy or ip6tables-legacy in a namespace.
@@ -52,13 +52,13 @@ func (l iptablesLegacy) inUse() bool {
 	return err == nil && slices.Contains(strings.Fields(string(tables)), filterTable)
 }
 
-func (l iptablesLegacy) installed() bool {
+func (l iptablesLegacy) isInstalled() bool {
 	_, err := exec.LookPath(l.command())
 	return err == nil
 }
 
 func (l iptablesLegacy) run(ctx context.Context, input, name string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, legacyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, legacyCommandTimeout)
 	defer cancel()
 	var out, stderr strings.Builder
 	cmd := exec.CommandContext(ctx, name, append(args, "--wait")...)
@@ -73,7 +73,7 @@ func (l iptablesLegacy) run(ctx context.Context, input, name string, args ...str
 
 // listRules returns the lines of `iptables-legacy -S`, or none if the table is not in use or cannot be read here.
 func (l iptablesLegacy) listRules(ctx context.Context) ([]string, error) {
-	if !l.inUse() || !l.installed() {
+	if !l.inUse() || !l.isInstalled() {
 		return nil, nil
 	}
 	out, err := l.run(ctx, "", l.command(), "-S")
@@ -103,16 +103,16 @@ func (l iptablesLegacy) deleteCommands(rules []string, chain string) (lines []st
 	return lines
 }
 
-// open inserts our rules into each chain that has too few or too many, or into all chains with force. It reports the
+// ensureAcceptRules inserts our rules into each chain that has too few or too many, or into all chains with force. It reports the
 // user's rules that drop traffic before ours.
-func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found []HostProblem, err error) {
+func (l iptablesLegacy) ensureAcceptRules(ctx context.Context, b boundary, force bool) (found []HostProblem, err error) {
 	rules, err := l.listRules(ctx)
 	if err != nil || rules == nil {
 		return nil, err
 	}
 
 	var lines []string
-	for _, o := range []chainOpening{{chain: forwardChain, traffic: b.forwardedTraffic()},
+	for _, o := range []allowedChainTraffic{{chain: forwardChain, traffic: b.forwardedTraffic()},
 		{chain: inputChain, traffic: b.inputTraffic()}, {chain: outputChain, traffic: b.trafficAtHook(nfnl.Output)}} {
 		deleteOurs := l.deleteCommands(rules, o.chain+" ")
 		// OUTPUT needs our rules only if its policy is DROP.
@@ -121,7 +121,7 @@ func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found
 		}
 		// There is one delete command per rule of ours, so equal counts mean that the chain is complete.
 		if len(deleteOurs) == len(o.traffic) && !force {
-			found = append(found, l.findBlocking(b, o.chain, rules)...)
+			found = append(found, l.findBlockingRule(b, o.chain, rules)...)
 			continue
 		}
 		lines = append(lines, deleteOurs...)
@@ -133,8 +133,8 @@ func (l iptablesLegacy) open(ctx context.Context, b boundary, force bool) (found
 	return found, l.apply(ctx, lines)
 }
 
-// findBlocking reports a rule before ours that drops all traffic, or all traffic from the cluster.
-func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) []HostProblem {
+// findBlockingRule reports a rule before ours that drops all traffic, or all traffic from the cluster.
+func (l iptablesLegacy) findBlockingRule(b boundary, chain string, rules []string) []HostProblem {
 	hook := nfnl.Forward
 	paths := PodsToOutside | LANToServices
 	problem := "pods do not reach the outside"
@@ -174,18 +174,18 @@ func (l iptablesLegacy) findBlocking(b boundary, chain string, rules []string) [
 	return nil
 }
 
-// openLegacy opens iptables-legacy in all families.
-func (w firewall) openLegacy(ctx context.Context, force bool) (found []HostProblem, err error) {
+// insertLegacyRules opens iptables-legacy in all families.
+func (w firewall) insertLegacyRules(ctx context.Context, force bool) (found []HostProblem, err error) {
 	for _, b := range w.boundaries {
-		some, failed := iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}.open(ctx, b, force)
+		some, failed := iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}.ensureAcceptRules(ctx, b, force)
 		found = append(found, some...)
 		err = errors.Join(err, failed)
 	}
 	return found, err
 }
 
-// restoreLegacy deletes our rules.
-func (w firewall) restoreLegacy(ctx context.Context) (err error) {
+// removeLegacyRules deletes our rules.
+func (w firewall) removeLegacyRules(ctx context.Context) (err error) {
 	for _, ipv6 := range []bool{false, true} {
 		l := iptablesLegacy{w.nsHandle, w.instance, ipv6}
 		rules, failed := l.listRules(ctx)
@@ -194,10 +194,10 @@ func (w firewall) restoreLegacy(ctx context.Context) (err error) {
 	return err
 }
 
-// legacyNotices returns a notice if the filter table is in use, but its command is missing.
-func (w firewall) legacyNotices() (all []Notice) {
+// legacyIPTablesNotices returns a notice if the filter table is in use, but its command is missing.
+func (w firewall) legacyIPTablesNotices() (all []Notice) {
 	for _, b := range w.boundaries {
-		if l := (iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}); l.inUse() && !l.installed() {
+		if l := (iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}); l.inUse() && !l.isInstalled() {
 			all = append(all, Notice{"If the FORWARD chain of " + l.command() + " drops, the nodes do not reach the outside.",
 				joinCommands(b.forwardedTraffic(), l.command()+" -I FORWARD ", trafficMatch.iptablesSyntax)})
 		}
@@ -205,19 +205,19 @@ func (w firewall) legacyNotices() (all []Notice) {
 	return all
 }
 
-// repairLegacy is the reconcile step for iptables-legacy. It runs less often than the others, because it starts a
+// repairLegacyIPTables is the reconcile step for iptables-legacy. It runs less often than the others, because it starts a
 // process.
-func (n *Network) repairLegacy(ctx context.Context) (found []HostProblem, err error) {
-	last := &n.reconciler.legacy
-	if time.Since(last.checkedAt) >= legacyInterval {
-		last.problems, last.err = n.host.firewall().openLegacy(ctx, false)
+func (n *Network) repairLegacyIPTables(ctx context.Context) (found []HostProblem, err error) {
+	last := &n.reconciler.lastLegacyCheck
+	if time.Since(last.checkedAt) >= legacyCheckInterval {
+		last.problems, last.err = n.host.firewall().insertLegacyRules(ctx, false)
 		last.checkedAt = time.Now()
 	}
 	return last.problems, last.err
 }
 
-// legacyResult is the result of the last check of iptables-legacy.
-type legacyResult struct {
+// legacyIPTablesCheck is the result of the last check of iptables-legacy.
+type legacyIPTablesCheck struct {
 	checkedAt time.Time
 	problems  []HostProblem
 	err       error

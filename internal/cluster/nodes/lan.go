@@ -13,8 +13,8 @@ import (
 // lan is the namespace with the bridge that connects the nodes and the host.
 type lan struct {
 	*nsHandle
-	bridge     netlink.Link
-	parameters *sysctlWriter
+	bridge  netlink.Link
+	sysctls *sysctlWriter
 }
 
 // createLAN creates or repairs the bridge. It derives the bridge's MAC from addr, which no node has. Without a fixed
@@ -24,8 +24,8 @@ func createLAN(n namespaces, p *sysctlWriter, addr netip.Addr) (*lan, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &lan{nsHandle: s, parameters: p}
-	err = l.repairParameters()
+	l := &lan{nsHandle: s, sysctls: p}
+	err = l.repairSysctls()
 	if err == nil {
 		err = l.ensureBridge(addr)
 	}
@@ -36,12 +36,12 @@ func createLAN(n namespaces, p *sysctlWriter, addr netip.Addr) (*lan, error) {
 	return l, nil
 }
 
-// repairParameters sets the bridge's sysctls. A Host node has no LAN, so l may be nil.
-func (l *lan) repairParameters() error {
+// repairSysctls sets the bridge's sysctls. A Host node has no LAN, so l may be nil.
+func (l *lan) repairSysctls() error {
 	if l == nil {
 		return nil
 	}
-	return l.parameters.disableFeatures(l.ns, lanSysctls)
+	return l.sysctls.disableFeatures(l.ns, lanSysctls)
 }
 
 func (l *lan) ensureBridge(addr netip.Addr) (err error) {
@@ -60,7 +60,7 @@ func (l *lan) ensureBridge(addr netip.Addr) (err error) {
 			return fmt.Errorf("find bridge in %s: %w", l.ns, err)
 		}
 	}
-	return l.setLink(l.bridge, hardwareAddr(addr))
+	return l.configureLink(l.bridge, hardwareAddr(addr))
 }
 
 // connectPort connects another namespace to the bridge with a veth pair, and returns the end in that namespace. If
@@ -79,7 +79,7 @@ func (l *lan) connectPort(ctx context.Context, port string, to *nsHandle, name s
 		}
 	}
 
-	if err := to.setLink(peerEnd, hardwareAddr(addr)); err != nil {
+	if err := to.configureLink(peerEnd, hardwareAddr(addr)); err != nil {
 		return nil, err
 	}
 
@@ -90,7 +90,7 @@ func (l *lan) connectPort(ctx context.Context, port string, to *nsHandle, name s
 		return peerEnd, nil
 	}
 
-	if err := l.setLink(bridgeEnd, nil); err != nil {
+	if err := l.configureLink(bridgeEnd, nil); err != nil {
 		return nil, err
 	}
 

@@ -40,7 +40,7 @@ func FindMachineNetwork(ns netns.NS, ipv6 bool, p AddrPreference) (MachineNetwor
 		return MachineNetwork{}, err
 	}
 	defer s.Close()
-	m, err := s.readMachineView(ipv6)
+	m, err := s.readMachineNetConfig(ipv6)
 	if err != nil {
 		return MachineNetwork{}, err
 	}
@@ -96,9 +96,9 @@ func (s *nsHandle) defaultRoutes(ipv6 bool) (defaults []defaultRoute, err error)
 	return defaults, nil
 }
 
-// readMachineView reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can
+// readMachineNetConfig reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can
 // be announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
-func (s *nsHandle) readMachineView(ipv6 bool) (m machineView, err error) {
+func (s *nsHandle) readMachineNetConfig(ipv6 bool) (m machineNetConfig, err error) {
 	if m.defaultRoutes, err = s.defaultRoutes(ipv6); err != nil {
 		return m, err
 	}
@@ -185,7 +185,7 @@ func WatchMachine(ctx context.Context, changed func()) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-events.arrived:
+		case <-events.eventArrived:
 			_ = wake.Sleep(ctx, time.Second)
 		}
 	}

@@ -106,8 +106,8 @@ func (s *nsHandle) deleteLink(name string) error {
 	return nil
 }
 
-// setLink sets the MTU of a link and, unless mac is nil, its hardware address, and brings the link up.
-func (s *nsHandle) setLink(l netlink.Link, mac net.HardwareAddr) error {
+// configureLink sets the MTU of a link and, unless mac is nil, its hardware address, and brings the link up.
+func (s *nsHandle) configureLink(l netlink.Link, mac net.HardwareAddr) error {
 	have := l.Attrs()
 	if mac != nil && !slices.Equal(have.HardwareAddr, mac) {
 		if err := s.LinkSetHardwareAddr(l, mac); err != nil {
@@ -206,9 +206,9 @@ func (s *nsHandle) listAddrs(l netlink.Link) (addrs []netip.Prefix, err error) {
 	return addrs, nil
 }
 
-// restoreConnected restores the subnet route of an address, which the kernel adds only once, together with the address.
+// restoreSubnetRoute restores the subnet route of an address, which the kernel adds only once, together with the address.
 // The route is identical to the kernel's, so it is refused as a duplicate if that still exists.
-func (s *nsHandle) restoreConnected(l netlink.Link, addr netip.Prefix) error {
+func (s *nsHandle) restoreSubnetRoute(l netlink.Link, addr netip.Prefix) error {
 	r := netlink.Route{
 		Dst:       toIPNet(addr.Masked()),
 		LinkIndex: l.Attrs().Index,
@@ -277,9 +277,9 @@ const (
 	connectedMetric6 = 256  // for the subnet routes of addresses (IP6_RT_PRIO_ADDRCONF)
 )
 
-// ownRoute turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it
+// newOwnedRoute turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it
 // with existing routes.
-func ownRoute(dst netip.Prefix, r netlink.Route) netlink.Route {
+func newOwnedRoute(dst netip.Prefix, r netlink.Route) netlink.Route {
 	r.Dst = toIPNet(dst)
 	r.Protocol = routeProtocol
 	r.Table = unix.RT_TABLE_MAIN

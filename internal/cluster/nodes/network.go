@@ -105,7 +105,7 @@ func (n *Network) up(ctx context.Context, c Config) error {
 		if n.lan, err = createLAN(own, n.host.sysctlWriter, c.Families[0].NodeCIDR.Addr()); err != nil {
 			return err
 		}
-		if err := n.host.joinLAN(ctx, n.lan); err != nil {
+		if err := n.host.connectToLAN(ctx, n.lan); err != nil {
 			return err
 		}
 	}

@@ -21,22 +21,22 @@ type node struct {
 	Node
 	*nsHandle
 	*sysctlWriter
-	instance      string
-	families      []Family
-	mu            sync.Mutex   // held by Attach and Detach
-	lastAllocated []netip.Addr // the last pod address of each family
-	ports         *portMap
+	instance     string
+	families     []Family
+	mu           sync.Mutex   // held by Attach and Detach
+	lastPodAddrs []netip.Addr // the last pod address of each family
+	ports        *hostPortTables
 }
 
 func newNode(n Node, s *nsHandle, p *sysctlWriter, c Config) *node {
 	return &node{
-		Node:          n,
-		nsHandle:      s,
-		sysctlWriter:  p,
-		instance:      c.Name,
-		families:      c.Families,
-		lastAllocated: make([]netip.Addr, len(c.Families)),
-		ports:         &portMap{nsHandle: s, name: portsTable(c.Name), addrs: n.Addrs},
+		Node:         n,
+		nsHandle:     s,
+		sysctlWriter: p,
+		instance:     c.Name,
+		families:     c.Families,
+		lastPodAddrs: make([]netip.Addr, len(c.Families)),
+		ports:        &hostPortTables{nsHandle: s, tableName: hostPortTableName(c.Name), nodeAddrs: n.Addrs},
 	}
 }
 
@@ -57,7 +57,7 @@ func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
 	if err := n.setRoutes(n.staticRoutes(all, link.Attrs().Index), isStatic); err != nil {
 		return err
 	}
-	if err := n.setEgress(all); err != nil {
+	if err := n.setEgressSNAT(all); err != nil {
 		return err
 	}
 	return n.setSysctls(n.ns, conntrackSysctls) // these exist only once a rule uses conntrack
@@ -77,8 +77,8 @@ func (n *node) staticRoutes(nodes []Node, link int) (routes []netlink.Route) {
 	for i, f := range n.families {
 		src := n.Addrs[i].AsSlice()
 		routes = append(routes,
-			ownRoute(f.PodCIDR, netlink.Route{Type: unix.RTN_UNREACHABLE}), // addresses that no pod has yet
-			ownRoute(netip.PrefixFrom(unspecifiedAddr(src), 0), netlink.Route{
+			newOwnedRoute(f.PodCIDR, netlink.Route{Type: unix.RTN_UNREACHABLE}), // addresses that no pod has yet
+			newOwnedRoute(netip.PrefixFrom(unspecifiedAddr(src), 0), netlink.Route{
 				LinkIndex: link,
 				Gw:        f.HostAddr.AsSlice(),
 				Src:       src,
@@ -86,16 +86,16 @@ func (n *node) staticRoutes(nodes []Node, link int) (routes []netlink.Route) {
 		for _, other := range nodes {
 			if other.Name != n.Name {
 				routes = append(routes,
-					ownRoute(other.PodCIDRs[i], netlink.Route{LinkIndex: link, Gw: other.Addrs[i].AsSlice(), Src: src}))
+					newOwnedRoute(other.PodCIDRs[i], netlink.Route{LinkIndex: link, Gw: other.Addrs[i].AsSlice(), Src: src}))
 			}
 		}
 	}
 	return routes
 }
 
-// setEgress masquerades connections from pods to the outside with the node's address. Other pods and nodes see the
+// setEgressSNAT masquerades connections from pods to the outside with the node's address. Other pods and nodes see the
 // pod's own address. The host sees the node's, because it has no route to pods.
-func (n *node) setEgress(nodes []Node) error {
+func (n *node) setEgressSNAT(nodes []Node) error {
 	b := nfnl.NewBatch()
 	for i, f := range n.families {
 		pods := n.PodCIDRs[i]
@@ -118,7 +118,7 @@ func (n *node) setEgress(nodes []Node) error {
 			matchPrefix(nfnl.DestinationOffset(addr), nfnl.NotEqual, f.PodCIDR),
 			exprs{nfnl.Immediate(nfnl.R(0), addr.AsSlice()), nfnl.SNAT(t.Family, nfnl.R(0))})
 		t.setChain("postrouting", "nat", nfnl.Postrouting, egressPriority, toNode, outside)
-		n.checkSources(t)
+		n.addAntiSpoofingChain(t)
 	}
 	return n.commit(b)
 }
@@ -162,7 +162,7 @@ func (n *node) repairPodRoutes() error {
 			return err
 		}
 		for addr, index := range links {
-			wanted = append(wanted, ownRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
+			wanted = append(wanted, newOwnedRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
 		}
 	}
 	return n.setRoutes(wanted, func(netlink.Route) bool { return false })

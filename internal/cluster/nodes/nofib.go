@@ -17,7 +17,7 @@ import (
 
 // localAddrMatcher matches packets to a namespace's own addresses in one family.
 type localAddrMatcher struct {
-	useList  bool // the kernel lacks fib
+	lacksFIB bool // the kernel lacks fib
 	prefixes []netip.Prefix
 }
 
@@ -35,7 +35,7 @@ func (s *nsHandle) readLocalAddrs(f nfnl.Family) (localAddrMatcher, error) {
 
 // rules returns rules that match packets to local addresses, and continue with the expressions in then.
 func (o localAddrMatcher) rules(then ...exprs) (rules []exprs) {
-	if !o.useList {
+	if !o.lacksFIB {
 		return []exprs{allOf(exprs{nfnl.DestinationType(nfnl.R(0)),
 			nfnl.Cmp(nfnl.Equal, nfnl.R(0), nfnl.NativeU32(unix.RTN_LOCAL))}, allOf(then...))}
 	}
@@ -45,8 +45,8 @@ func (o localAddrMatcher) rules(then ...exprs) (rules []exprs) {
 	return rules
 }
 
-// readAddrs updates the addresses of a Host node.
-func (h *host) readAddrs() error {
+// refreshLocalAddrs updates the addresses of a Host node.
+func (h *host) refreshLocalAddrs() error {
 	for _, b := range h.boundaries {
 		if b.hostNode == nil {
 			continue
@@ -63,10 +63,10 @@ func (h *host) readAddrs() error {
 	return nil
 }
 
-// checksPodSources reports whether this table verifies pods' source addresses, because checkSources cannot without fib.
-func (t portTable) checksPodSources() bool { return t.localAddrs.useList && t.nodeAddr.Is6() }
+// checksPodSources reports whether this table verifies pods' source addresses, because addAntiSpoofingChain cannot without fib.
+func (t hostPortTable) checksPodSources() bool { return t.localAddrs.lacksFIB && t.nodeAddr.Is6() }
 
-func sourceElement(link string, pod netip.Addr) nfnl.Element {
+func podSourceElement(link string, pod netip.Addr) nfnl.Element {
 	return nfnl.Element{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}
 }
 
@@ -82,24 +82,24 @@ func (n *node) restorePodSources() error {
 	var all []nfnl.Element
 	for addr, index := range links {
 		if link, err := n.LinkByIndex(index); err == nil { // else the pod has just ended
-			all = append(all, sourceElement(link.Attrs().Name, addr))
+			all = append(all, podSourceElement(link.Attrs().Name, addr))
 		}
 	}
 
 	n.ports.tablesExist = true
-	n.ports.knownElements[i] = map[string][]nfnl.Element{sourcesSet: all}
+	n.ports.knownElements[i] = map[string][]nfnl.Element{podSourcesSet: all}
 	return err
 }
 
-// sourceRules adds sourcesSet, and returns rules that drop IPv6 packets from pods with a spoofed source address. They
+// antiSpoofingRules adds podSourcesSet, and returns rules that drop IPv6 packets from pods with a spoofed source address. They
 // let known pairs of link and address pass, and link-local sources.
-func (t portTable) sourceRules(tbl tableBuilder) []exprs {
+func (t hostPortTable) antiSpoofingRules(tbl tableBuilder) []exprs {
 	if !t.checksPodSources() {
 		return nil
 	}
 
 	tbl.addSet(nfnl.Set{
-		Name:    sourcesSet,
+		Name:    podSourcesSet,
 		KeyType: nfnl.Concat(nfnl.TypeIfName, nfnl.TypeAddr6),
 		KeyLen:  nfnl.InterfaceNameSize + 16,
 	})
@@ -108,7 +108,7 @@ func (t portTable) sourceRules(tbl tableBuilder) []exprs {
 	from := nfnl.SourceOffset(t.nodeAddr)
 	return []exprs{
 		allOf(exprs{nfnl.Meta(nfnl.MetaIIFName, nfnl.R(0)), nfnl.Payload(nfnl.NetworkHeader, from, 16, nfnl.R(4)),
-			nfnl.Lookup(sourcesSet, nfnl.R(0))}, accept()),
+			nfnl.Lookup(podSourcesSet, nfnl.R(0))}, accept()),
 		allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix),
 			matchPrefix(from, nfnl.NotEqual, netip.MustParsePrefix("fe80::/64")),
 			drop()),

@@ -55,13 +55,14 @@ func TestHostPortsFollowALocalRouteWithoutFib(t *testing.T) {
 	netnstest.Run(t, w.Host, "ip", "route", "add", "local", "192.0.2.77", "dev", "lo")
 	for events.takePending()&addressesChanged == 0 {
 		select {
-		case <-events.arrived:
+		case <-events.eventArrived:
 		case <-time.After(netnstest.LongTimeout):
 			t.Fatal("a local route does not count as an address")
 		}
 	}
 	n.Reconcile(t.Context())
-	if rules := netnstest.Run(t, w.Host, "nft", "list", "table", "ip", n.nodes["node1"].ports.name); !strings.Contains(
+	if rules := netnstest.Run(t, w.Host, "nft", "list", "table", "ip",
+		n.nodes["node1"].ports.tableName); !strings.Contains(
 		rules, "192.0.2.77") {
 		t.Errorf("the rules lack the address:\n%s", rules)
 	}

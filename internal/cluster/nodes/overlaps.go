@@ -11,7 +11,7 @@ import (
 
 // FindOverlaps returns findings about the networks of the host that overlap a range of the instance.
 func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
-	found, err := findOverlaps(n.host.nsHandle, n.config, n.host.clusterAddrs().layout.Load().added...)
+	found, err := findOverlaps(n.host.nsHandle, n.config, n.host.clusterAddrs().layout.Load().addedServiceRanges...)
 	if err != nil || n.config.usesHostNode() {
 		return found, err
 	}
@@ -41,7 +41,7 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 // findOverlaps returns a problem for each range that hides all or part of a host network. added lists the ranges of
 // additional ServiceCIDRs.
 func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []HostProblem, err error) {
-	uses, err := host.listRangeUses(c)
+	uses, err := host.listHostAddrUses(c)
 	for _, u := range uses {
 		if slices.ContainsFunc(added, u.prefix.Overlaps) {
 			found = append(found, HostProblem{Text: fmt.Sprintf("an added ServiceCIDR overlaps %s, and may hide the machines "+
@@ -64,7 +64,7 @@ func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []Host
 
 	for _, f := range c.Families {
 		for _, r := range f.rangesWithFlags(c) {
-			if i := slices.IndexFunc(uses, func(u rangeUse) bool { return u.prefix.Overlaps(r.Range) }); i >= 0 {
+			if i := slices.IndexFunc(uses, func(u hostAddrUse) bool { return u.prefix.Overlaps(r.Range) }); i >= 0 {
 				found = append(found, HostProblem{Text: fmt.Sprintf("the cluster's range %s overlaps %s, and may hide the "+
 					"machines there whose addresses are in this range; another %s needs `minato delete`, which deletes "+
 					"the cluster's data", r.Range, uses[i].description, r.Flag)})

@@ -58,7 +58,7 @@ func Preflight(cfg Config) (PreflightResult, error) {
 func hostTrafficNotices(s *nsHandle, cfg Config) (notices []Notice, err error) {
 	h := &host{nsHandle: s, instance: cfg.Name, boundaries: newBoundaries(cfg)}
 	err = h.forEachBlockingChain(func(b boundary, ch nfnl.Chain, f HostProblem) {
-		if ch.Hook != nfnl.Forward && !needsNoNotice(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
+		if ch.Hook != nfnl.Forward && !isHarmlessTable(nfnl.Table{Family: ch.Family, Name: ch.Table}) {
 			problem, _, _ := strings.Cut(f.Text, "; ")
 			notices = append(notices, Notice{problem, b.fixCommands(ch, f.BlockedPaths)})
 		}

@@ -25,8 +25,8 @@ const (
 	// user's pods, where they are visible.
 	podProbeInterval = 6 * time.Second
 	// A probe waits in steps, so that a stall of the machine uses up only one of them.
-	probeStepTimeout = 100 * time.Millisecond
-	probeSteps       = 10
+	probePollTimeout = 100 * time.Millisecond
+	maxProbePolls    = 10
 	// probeFailureThreshold is how many probes in a row must fail. A single failure may come from load, or from a fault
 	// that is being repaired.
 	probeFailureThreshold = 3
@@ -35,12 +35,12 @@ const (
 // prober tests the paths between the host and the nodes with real connections. A connection from a node takes the same
 // path as one from its pods, because the node masquerades those.
 type prober struct {
-	lastProbeAt time.Time
-	problems    []HostProblem
-	failures    map[TrafficPath]int
-	round       int      // selects the node or pod to probe next
-	apiSeenUp   bool     // until then, a refused connection only means that the API is starting
-	lastGoodPod netns.NS // on a Host node, the pod that last reached the API
+	lastProbeAt      time.Time
+	problems         []HostProblem
+	failures         map[TrafficPath]int
+	round            int      // selects the node or pod to probe next
+	hasReachedAPI    bool     // until then, a refused connection only means that the API is starting
+	lastGoodPodNetns netns.NS // on a Host node, the pod that last reached the API
 }
 
 // probePaths tests the paths between the host and the cluster, and reports those that keep failing. Between two probes,
@@ -79,7 +79,7 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes",
 		n.host.describeSuspectChains)
 	if len(b.hostPorts) > 0 {
-		p.recordResult(PodsToHost, p.tryAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.apiAddr().String(),
+		p.recordResult(PodsToHost, p.probeAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.apiAddr().String(),
 			n.host.describeSuspectChains)
 	}
 	return p.problems, nil
@@ -88,7 +88,7 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 // CanReachAPI tries whether a node can connect to the API. A Host node always can, over loopback.
 func (n *Network) CanReachAPI(ctx context.Context, name string) bool {
 	node, err := n.node(name)
-	return err == nil && (node.IsHost || tryTCP(ctx, node.ns, n.host.boundaries[0].apiAddr()) == nil)
+	return err == nil && (node.IsHost || probeTCP(ctx, node.ns, n.host.boundaries[0].apiAddr()) == nil)
 }
 
 // apiAddr returns where pods and nodes reach the API. The boundary must have hostPorts.
@@ -99,18 +99,18 @@ func (b boundary) apiAddr() netip.AddrPort {
 	return netip.AddrPortFrom(b.HostAddr, b.hostPorts[0])
 }
 
-// tryAPI connects to the API from a namespace. Until the first success, a refused connection is no error, because the
+// probeAPI connects to the API from a namespace. Until the first success, a refused connection is no error, because the
 // API may still be starting.
-func (p *prober) tryAPI(ctx context.Context, from netns.NS, b boundary) error {
-	err := tryTCP(ctx, from, b.apiAddr())
+func (p *prober) probeAPI(ctx context.Context, from netns.NS, b boundary) error {
+	err := probeTCP(ctx, from, b.apiAddr())
 	// A Host node's firewall may accept only connections with DNAT. So also try the Service "kubernetes", which has the
 	// first ClusterIP.
 	service := netip.AddrPortFrom(b.ServiceCIDR.Addr().Next(), 443)
-	if err != nil && b.hostNode != nil && tryTCP(ctx, from, service) == nil {
+	if err != nil && b.hostNode != nil && probeTCP(ctx, from, service) == nil {
 		err = nil
 	}
-	p.apiSeenUp = p.apiSeenUp || err == nil
-	if !p.apiSeenUp && errors.Is(err, unix.ECONNREFUSED) {
+	p.hasReachedAPI = p.hasReachedAPI || err == nil
+	if !p.hasReachedAPI && errors.Is(err, unix.ECONNREFUSED) {
 		return nil
 	}
 	return err
@@ -152,7 +152,7 @@ func (n *Network) probeNode(ctx context.Context, to *node) error {
 		if err != nil {
 			continue // not a fault of the host
 		}
-		err = tryTCP(ctx, n.host.ns, l.Addr().(*net.TCPAddr).AddrPort())
+		err = probeTCP(ctx, n.host.ns, l.Addr().(*net.TCPAddr).AddrPort())
 		l.Close()
 		if err != nil {
 			return err
@@ -161,9 +161,9 @@ func (n *Network) probeNode(ctx context.Context, to *node) error {
 	return nil
 }
 
-// tryTCP starts a non-blocking connect, and polls the kernel for its result. The kernel completes the handshake on both
+// probeTCP starts a non-blocking connect, and polls the kernel for its result. The kernel completes the handshake on both
 // sides. So a stalled process cannot make the attempt fail, as it would with the deadline of a net.Dialer.
-func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
+func probeTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	family, addr := netns.Sockaddr(to)
 	var fd int
 	err := from.Do(func() (err error) {
@@ -180,10 +180,10 @@ func tryTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 		if err := unix.Connect(fd, addr); !errors.Is(err, unix.EINPROGRESS) && !errors.Is(err, unix.EALREADY) {
 			return err
 		}
-		if step == probeSteps {
+		if step == maxProbePolls {
 			return unix.ETIMEDOUT
 		}
-		_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, int(probeStepTimeout.Milliseconds()))
+		_, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, int(probePollTimeout.Milliseconds()))
 		if !errors.Is(err, unix.EINTR) {
 			step++
 		}

@@ -18,9 +18,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// findDeadLinks reports a Host node's interfaces that are down or have no carrier, because LoadBalancer IPs are
+// findDownLinks reports a Host node's interfaces that are down or have no carrier, because LoadBalancer IPs are
 // announced on them. A missing address is reported elsewhere, while the node waits for it.
-func (h *host) findDeadLinks(context.Context) (found []HostProblem, err error) {
+func (h *host) findDownLinks(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
 		if b.hostNode == nil {
 			continue
@@ -85,9 +85,9 @@ func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
 	return namespaces, err
 }
 
-// isPlainPod reports whether a pod's network is still as Attach created it. A probe from any other pod says nothing
+// canProbeFromPod reports whether a pod's network is still as Attach created it. A probe from any other pod says nothing
 // about the host: it may have its own firewall or VPN, be starting or stopping, or be isolated by a NetworkPolicy.
-func (n *Network) isPlainPod(ns netns.NS, b boundary) bool {
+func (n *Network) canProbeFromPod(ns netns.NS, b boundary) bool {
 	pod, err := openHandleWithNFT(ns)
 	if err != nil {
 		return false
@@ -102,7 +102,7 @@ func (n *Network) isPlainPod(ns netns.NS, b boundary) bool {
 	}
 
 	routes, err := pod.RouteGet(b.hostNode.addr.AsSlice())
-	if err != nil || len(routes) == 0 || !routes[0].Gw.Equal(b.gateway().AsSlice()) {
+	if err != nil || len(routes) == 0 || !routes[0].Gw.Equal(b.podGateway().AsSlice()) {
 		return false
 	}
 
@@ -121,12 +121,12 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	if len(b.hostPorts) == 0 {
 		return nil
 	}
-	// lastGoodPod is the zero value, which means the host's namespace, until a probe has succeeded.
-	if !p.lastGoodPod.IsHost() && n.isPlainPod(p.lastGoodPod, b) && p.tryAPI(ctx, p.lastGoodPod, b) == nil {
+	// lastGoodPodNetns is the zero value, which means the host's namespace, until a probe has succeeded.
+	if !p.lastGoodPodNetns.IsHost() && n.canProbeFromPod(p.lastGoodPodNetns, b) && p.probeAPI(ctx, p.lastGoodPodNetns, b) == nil {
 		return nil
 	}
 
-	p.lastGoodPod = netns.NS{}
+	p.lastGoodPodNetns = netns.NS{}
 	if link, err := n.host.linkByAddr(b.hostNode.addr); err != nil || link == nil {
 		return nil // the node reports that it is waiting for its address
 	}
@@ -134,10 +134,10 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	pods, _ := n.host.podNamespaces() // without a pod, there is nothing to probe
 	// Probe from the first plain pod, and start the search at a different pod in each round.
 	for i := range pods {
-		if pod := pods[(p.round+i)%len(pods)]; n.isPlainPod(pod, b) {
-			err := p.tryAPI(ctx, pod, b)
+		if pod := pods[(p.round+i)%len(pods)]; n.canProbeFromPod(pod, b) {
+			err := p.probeAPI(ctx, pod, b)
 			if err == nil {
-				p.lastGoodPod = pod
+				p.lastGoodPodNetns = pod
 			}
 			return err
 		}

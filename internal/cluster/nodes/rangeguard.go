@@ -17,19 +17,19 @@ const clusterIPSet = "cluster-ips"
 
 func (b boundary) inFamily(a netip.Addr) bool { return a.Is6() == b.isIPv6() }
 
-// filterFamily returns the prefixes that have the boundary's IP family.
-func (b boundary) filterFamily(all []netip.Prefix) []netip.Prefix {
+// prefixesInFamily returns the prefixes that have the boundary's IP family.
+func (b boundary) prefixesInFamily(all []netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool { return !b.inFamily(p.Addr()) })
 }
 
 // serviceRanges returns the first Service range and the added ones.
 func (b boundary) serviceRanges() []netip.Prefix {
-	return append(b.filterFamily(b.addrs.layout.Load().added), b.ServiceCIDR)
+	return append(b.prefixesInFamily(b.addrs.layout.Load().addedServiceRanges), b.ServiceCIDR)
 }
 
 // hostOwnedRanges returns the parts of the pod and Service ranges that the host already uses, and keeps.
 func (b boundary) hostOwnedRanges() []netip.Prefix {
-	return b.filterFamily(b.addrs.layout.Load().hostOwnedRanges())
+	return b.prefixesInFamily(b.addrs.layout.Load().hostOwnedRanges())
 }
 
 // belongsInClusterIPSet reports whether a ClusterIP needs an element of clusterIPSet. A Host node guards whole ranges,
@@ -38,8 +38,8 @@ func (b boundary) belongsInClusterIPSet(a netip.Addr) bool {
 	return b.inFamily(a) && b.addrs.clusterIPs[a] != "" && (b.hostNode == nil || b.addrs.overlappingIPs[a])
 }
 
-// guardRanges adds the rules about the pod and Service ranges.
-func (b boundary) guardRanges(t tableBuilder) {
+// addRangeFilterChains adds the rules about the pod and Service ranges.
+func (b boundary) addRangeFilterChains(t tableBuilder) {
 	var listed []nfnl.Element
 	for a := range b.addrs.clusterIPs {
 		if b.belongsInClusterIPSet(a) {
@@ -58,18 +58,18 @@ func (b boundary) guardRanges(t tableBuilder) {
 	}
 
 	if b.hostNode != nil {
-		b.guardHostNode(t, inUse)
+		b.dropExternalTraffic(t, inUse)
 	} else {
-		b.guardUplink(t, inUse)
+		b.rejectLeakingTraffic(t, inUse)
 	}
 }
 
-// guardUplink keeps cluster traffic from leaving the machine. It rejects the nodes' packets to any address in the
+// rejectLeakingTraffic keeps cluster traffic from leaving the machine. It rejects the nodes' packets to any address in the
 // ranges, and all other packets to ClusterIPs in use and to the nodes' pod CIDRs. The host can still reach other
 // machines in the ranges.
 //
 // Routes could not do this: they would override a user's route of a whole range to a node.
-func (b boundary) guardUplink(t tableBuilder, inUse []exprs) {
+func (b boundary) rejectLeakingTraffic(t tableBuilder, inUse []exprs) {
 	// Let packets pass that stay on this machine or go to the host's own networks.
 	rules := []exprs{allOf(matchEstablished(), accept()), allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, "lo"), accept())}
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // of any instance
@@ -95,10 +95,10 @@ func (b boundary) guardUplink(t tableBuilder, inUse []exprs) {
 	t.setChain("ranges-forward", "filter", nfnl.Forward, -1, rules...)
 }
 
-// guardHostNode drops packets from other machines to the pods and ClusterIPs of a Host node, because any machine on the
+// dropExternalTraffic drops packets from other machines to the pods and ClusterIPs of a Host node, because any machine on the
 // network could add a route to them. Only port 53 of the cluster's DNS addresses is open. Within hostOwnedRanges, it
 // guards only the addresses that the cluster uses, and never the machine's own.
-func (b boundary) guardHostNode(t tableBuilder, inUse []exprs) {
+func (b boundary) dropExternalTraffic(t tableBuilder, inUse []exprs) {
 	rules := []exprs{
 		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
 		allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix), accept()),
@@ -125,7 +125,7 @@ func (b boundary) guardHostNode(t tableBuilder, inUse []exprs) {
 	for _, p := range append(b.serviceRanges(), b.PodCIDR) {
 		rules = append(rules, allOf(matchDst(p), drop()))
 	}
-	t.setChain("inside", "filter", nfnl.Prerouting, guardPriority, rules...)
+	t.setChain("inside", "filter", nfnl.Prerouting, rangeFilterPriority, rules...)
 }
 
 func matchDst(p netip.Prefix) exprs {

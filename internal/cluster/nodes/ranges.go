@@ -31,17 +31,17 @@ func (e *RangeError) Error() string {
 // Is classifies the error as ErrRangeInUse.
 func (e *RangeError) Is(target error) bool { return target == ErrRangeInUse }
 
-// rangeUse is an address, a route or a gateway that the host uses for something other than the instance.
-type rangeUse struct {
+// hostAddrUse is an address, a route or a gateway that the host uses for something other than the instance.
+type hostAddrUse struct {
 	prefix      netip.Prefix
 	description string
 	isAddress   bool       // false for a route
 	gateway     netip.Addr // if set, the other fields are empty
 }
 
-// hostPartsIn returns the parts of a cluster range that the host needs for this use. That is the whole network if it
+// neededPrefixesIn returns the parts of a cluster range that the host needs for this use. That is the whole network if it
 // lies inside the range, and otherwise only the host's own address or gateway.
-func (u rangeUse) hostPartsIn(r netip.Prefix) []netip.Prefix {
+func (u hostAddrUse) neededPrefixesIn(r netip.Prefix) []netip.Prefix {
 	switch addr := u.prefix.Addr(); {
 	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || (u.isAddress && u.prefix.Bits() == r.Bits())):
 		return []netip.Prefix{u.prefix.Masked()}
@@ -56,14 +56,14 @@ func (u rangeUse) hostPartsIn(r netip.Prefix) []netip.Prefix {
 // checkRanges refuses ranges that the host already uses. Unreachable routes do not count, so that two instances can
 // have the same ranges for pods and Services.
 func checkRanges(host *nsHandle, c Config) error {
-	uses, err := host.listRangeUses(c)
+	uses, err := host.listHostAddrUses(c)
 	if err != nil {
 		return err
 	}
 
 	for i, f := range c.Families {
 		if c.usesHostNode() {
-			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u rangeUse) bool {
+			if addr := c.Nodes[0].Addrs[i]; !slices.ContainsFunc(uses, func(u hostAddrUse) bool {
 				return u.prefix.Addr() == addr
 			}) {
 				return fmt.Errorf("this machine does not have the address %s; choose one of its addresses for node %s", addr,
@@ -74,7 +74,7 @@ func checkRanges(host *nsHandle, c Config) error {
 		for _, wanted := range f.rangesWithFlags(c) {
 			// A new cluster is refused for any overlap. An existing one cannot change its ranges, so it is refused only if the
 			// host has an address in the nodes' network.
-			refused := func(u rangeUse) bool {
+			refused := func(u hostAddrUse) bool {
 				return u.prefix.Overlaps(wanted.Range) &&
 					(!c.RangesFixed || (u.isAddress && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
 			}
@@ -88,9 +88,9 @@ func checkRanges(host *nsHandle, c Config) error {
 	return nil
 }
 
-// listRangeUses lists the host's addresses, gateways and routes from all tables. It leaves out default routes, and
+// listHostAddrUses lists the host's addresses, gateways and routes from all tables. It leaves out default routes, and
 // everything that belongs to the instance.
-func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
+func (s *nsHandle) listHostAddrUses(c Config) (uses []hostAddrUse, err error) {
 	links, err := s.listLinks()
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 		}
 
 		for _, p := range addrs {
-			uses = append(uses, rangeUse{
+			uses = append(uses, hostAddrUse{
 				prefix:      p,
 				description: fmt.Sprintf("link %s (%s)", l.Attrs().Name, p),
 				isAddress:   true,
@@ -127,11 +127,11 @@ func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 
 	for _, r := range routes {
 		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && names[r.LinkIndex] != "" {
-			uses = append(uses, rangeUse{gateway: gateway.Unmap()})
+			uses = append(uses, hostAddrUse{gateway: gateway.Unmap()})
 		}
 	}
 
-	_, routes = splitDefaults(routes)
+	_, routes = partitionDefaultRoutes(routes)
 	for _, r := range routes {
 		name, onForeignLink := names[r.LinkIndex]
 		ours := (r.LinkIndex != 0 && !onForeignLink) || r.Protocol == routeProtocol
@@ -139,7 +139,7 @@ func (s *nsHandle) listRangeUses(c Config) (uses []rangeUse, err error) {
 		// The kernel adds a route for an IPv6 address on lo.
 		ours = ours || (r.LinkIndex == loopbackIndex && dst.IsSingleIP() && slices.Contains(c.DataPath.Addrs, dst.Addr()))
 		if !ours {
-			uses = append(uses, rangeUse{prefix: dst, description: describeRoute(dst, r, name)})
+			uses = append(uses, hostAddrUse{prefix: dst, description: describeRoute(dst, r, name)})
 		}
 	}
 	return uses, nil

@@ -28,29 +28,29 @@ type reconcileStep struct {
 func (n *Network) steps() []reconcileStep {
 	const routing = linksChanged | addressesChanged | routesChanged
 	return []reconcileStep{
-		{"the packet filter of the host", routing, withoutProblems(n.host.repairFilter)},
-		{"the networks inside the ranges", routing, withoutProblems(n.updateRangeLayout)},
-		{"the guard of the ranges", routing | ticked, n.repairRangeGuard},
-		{"the tables of the host", rulesetChanged, withoutProblems(n.host.repairTables)},
-		{"the hostPorts of pods", rulesetChanged | addressesChanged, withoutProblems(n.repairPorts)},
-		{"the rules in iptables", rulesetChanged, withoutProblems(n.host.firewall().repairRules)},
-		{"the link to the nodes", routing, n.repairLink},
-		{"the routes of the host", routing, withoutProblems(n.repairRoutes)},
-		{"the policy rules of the host", ipRulesChanged, withoutProblems(n.host.repairIPRules)},
+		{"the packet filter of the host", routing, asStepFunc(n.host.repairFilter)},
+		{"the networks inside the ranges", routing, asStepFunc(n.updateRangeLayout)},
+		{"the guard of the ranges", routing | intervalElapsed, n.repairRangeFilter},
+		{"the tables of the host", rulesetChanged, asStepFunc(n.host.repairTables)},
+		{"the hostPorts of pods", rulesetChanged | addressesChanged, asStepFunc(n.repairHostPorts)},
+		{"the rules in iptables", rulesetChanged, asStepFunc(n.host.firewall().repairRules)},
+		{"the link to the nodes", routing, n.repairHostLink},
+		{"the routes of the host", routing, asStepFunc(n.repairRoutes)},
+		{"the policy rules of the host", ipRulesChanged, asStepFunc(n.host.repairIPRules)},
 		{"the ranges of the cluster", routing | ipRulesChanged, n.FindOverlaps},
-		{"forwarding", ticked | linksChanged, n.host.repairForwarding},
-		{"the parameters of the bridge", ticked, withoutProblems(n.lan.repairParameters)},
-		{"the rules in iptables-legacy", ticked, n.repairLegacy},
+		{"forwarding", intervalElapsed | linksChanged, n.host.repairForwarding},
+		{"the parameters of the bridge", intervalElapsed, asStepFunc(n.lan.repairSysctls)},
+		{"the rules in iptables-legacy", intervalElapsed, n.repairLegacyIPTables},
 		{"the firewall", rulesetChanged | routing | ipRulesChanged, n.host.findBlockingChains},
-		{"the ports of Ingresses", rulesetChanged | routing, n.reconciler.ingress.findBlocked(n.host)},
-		{"the port of the LAN zone", rulesetChanged | routing | ipRulesChanged, n.host.findBlockedZone},
-		{"the link to the LAN", linksChanged | addressesChanged, n.host.findDeadLinks},
-		{"the ways to the nodes", ticked, n.probePaths},
+		{"the ports of Ingresses", rulesetChanged | routing, n.reconciler.ingressChecker.stepFunc(n.host)},
+		{"the port of the LAN zone", rulesetChanged | routing | ipRulesChanged, n.host.findBlockedDNSPort},
+		{"the link to the LAN", linksChanged | addressesChanged, n.host.findDownLinks},
+		{"the ways to the nodes", intervalElapsed, n.probePaths},
 	}
 }
 
-// withoutProblems adapts a repair function that reports no problems to a reconcileStep.
-func withoutProblems(repair func() error) func(context.Context) ([]HostProblem, error) {
+// asStepFunc adapts a repair function that reports no problems to a reconcileStep.
+func asStepFunc(repair func() error) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) ([]HostProblem, error) { return nil, repair() }
 }
 
@@ -81,18 +81,18 @@ const (
 	reconcileInterval = time.Second
 	// debounceDelay lets a program finish a series of changes before the steps run.
 	debounceDelay = 100 * time.Millisecond
-	// maxPassPause limits the pause after a slow pass.
-	maxPassPause = time.Second
+	// maxReconcilePause limits the pause after a slow pass.
+	maxReconcilePause = time.Second
 )
 
 // reconciler is the state of Run.
 type reconciler struct {
-	mu         sync.Mutex // held during a pass
-	results    []stepResult
-	generation uint32 // the host's nftables generation before the last pass
-	prober     prober
-	legacy     legacyResult
-	ingress    ingressPortChecker
+	mu                sync.Mutex // held during a pass
+	stepResults       []stepResult
+	rulesetGeneration uint32 // the host's nftables generation before the last pass
+	prober            prober
+	lastLegacyCheck   legacyIPTablesCheck
+	ingressChecker    ingressPortChecker
 
 	findingsMu sync.Mutex
 	findings   []HostProblem
@@ -100,8 +100,8 @@ type reconciler struct {
 
 // stepResult is the outcome of a step's last run.
 type stepResult struct {
-	findings []HostProblem
-	failures int // consecutive
+	findings            []HostProblem
+	consecutiveFailures int // consecutive
 }
 
 // Run reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
@@ -124,15 +124,15 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 			reported = now
 		}
 
-		// A pass over a huge routing table or firewall is slow. Pause nine times as long, up to maxPassPause, so that a
+		// A pass over a huge routing table or firewall is slow. Pause nine times as long, up to maxReconcilePause, so that a
 		// stream of events cannot keep a CPU busy.
-		_ = wake.Sleep(ctx, min(9*time.Since(began), maxPassPause))
+		_ = wake.Sleep(ctx, min(9*time.Since(began), maxReconcilePause))
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
-			changed = ticked
-		case <-events.arrived:
+			changed = intervalElapsed
+		case <-events.eventArrived:
 			changed = 0
 			_ = wake.Sleep(ctx, debounceDelay)
 		}
@@ -160,17 +160,17 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 	defer state.mu.Unlock()
 
 	// The watcher sees no nftables events, so compare the ruleset's generation, which every change increments.
-	if generation, err := n.host.nft.Generation(); err != nil || generation != state.generation {
-		state.generation = generation
+	if generation, err := n.host.nft.Generation(); err != nil || generation != state.rulesetGeneration {
+		state.rulesetGeneration = generation
 		changed = changed | rulesetChanged
 	}
-	if state.ingress.refresh() { // the same rules must be checked against other ports
+	if state.ingressChecker.refresh() { // the same rules must be checked against other ports
 		changed |= rulesetChanged
 	}
 
 	steps := n.steps()
-	if state.results == nil {
-		state.results = make([]stepResult, len(steps))
+	if state.stepResults == nil {
+		state.stepResults = make([]stepResult, len(steps))
 	}
 
 	var problems []HostProblem
@@ -178,10 +178,10 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 		if ctx.Err() != nil {
 			return
 		}
-		r := &state.results[i]
-		retry := r.failures > 0 && changed&ticked != 0
+		r := &state.stepResults[i]
+		retry := r.consecutiveFailures > 0 && changed&intervalElapsed != 0
 		if changed&s.triggers != 0 || retry {
-			r.update(ctx, s)
+			r.runStep(ctx, s)
 		}
 
 		// Drop a finding without a known cause if an earlier one explains the same path.
@@ -206,16 +206,16 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 	state.findings = problems
 }
 
-// update runs a step. Only repeated errors are reported: a step may fail because another program is changing the same
+// runStep runs a step. Only repeated errors are reported: a step may fail because another program is changing the same
 // part at that moment.
-func (r *stepResult) update(ctx context.Context, s reconcileStep) {
+func (r *stepResult) runStep(ctx context.Context, s reconcileStep) {
 	const tolerated = 2
 	findings, err := s.run(ctx)
 	if err == nil {
 		*r = stepResult{findings: findings}
 	} else {
-		r.failures++
-		if r.failures > tolerated {
+		r.consecutiveFailures++
+		if r.consecutiveFailures > tolerated {
 			r.findings = append(findings, HostProblem{Text: fmt.Sprintf("cannot repair %s: %v", s.subject, err), Broken: true})
 		}
 	}

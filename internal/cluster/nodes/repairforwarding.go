@@ -16,10 +16,10 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 	for _, b := range h.boundaries {
 		var current []sysctlChange
 		err := h.ns.Do(func() (err error) {
-			current, err = observeForwarding(b.isIPv6(), b.hostLink)
+			current, err = snapshotForwardingSysctls(b.isIPv6(), b.hostLink)
 			return err
 		})
-		// observeForwarding returns sysctls only if forwarding is off.
+		// snapshotForwardingSysctls returns sysctls only if forwarding is off.
 		if err == nil && len(current) > 0 {
 			err = h.reenableForwarding(current)
 		}
@@ -37,12 +37,12 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 // recorded ones because they are the user's latest choice. The filter then keeps the host's other networks apart, even
 // if the host was a router before.
 func (h *host) reenableForwarding(toRestore []sysctlChange) error {
-	family := familyPath(toRestore[0].Name)
+	family := sysctlFamilyPrefix(toRestore[0].Name)
 	// Keep the records of the other family. Also keep those of accept_ra, unless it was observed again: it may still have
 	// minato's value.
 	for _, old := range h.originalSysctls {
 		renewed := slices.ContainsFunc(toRestore, func(s sysctlChange) bool { return s.Name == old.Name })
-		if familyPath(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
+		if sysctlFamilyPrefix(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
 			toRestore = append(toRestore, old)
 		}
 	}
@@ -64,7 +64,7 @@ func (h *host) reenableForwarding(toRestore []sysctlChange) error {
 // outside.
 func (h *host) repairLinkForwarding(b boundary) ([]HostProblem, error) {
 	if b.hostNode == nil {
-		if err := h.setSysctls(h.ns, []sysctl{linkForwarding(b.hostLink)}); err != nil {
+		if err := h.setSysctls(h.ns, []sysctl{linkForwardingSysctl(b.hostLink)}); err != nil {
 			return nil, err
 		}
 	}
@@ -89,7 +89,7 @@ func (h *host) repairLinkForwarding(b boundary) ([]HostProblem, error) {
 	return nil, nil
 }
 
-func linkForwarding(link string) sysctl {
+func linkForwardingSysctl(link string) sysctl {
 	return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true}
 }
 
@@ -97,12 +97,12 @@ func linkForwarding(link string) sysctl {
 // sysctl is the user's, and it only reports a problem if forwarding is off.
 func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err error) {
 	if slices.ContainsFunc(h.originalSysctls, func(s sysctlChange) bool { return s.Name == ipv4ForwardingSysctl }) {
-		return nil, h.setSysctls(h.ns, []sysctl{linkForwarding(name)})
+		return nil, h.setSysctls(h.ns, []sysctl{linkForwardingSysctl(name)})
 	}
 
 	var value string
 	err = h.ns.Do(func() (err error) {
-		value, err = readSysctl(linkForwarding(name).name)
+		value, err = readSysctl(linkForwardingSysctl(name).name)
 		return err
 	})
 	if err != nil || value != "0" {
@@ -114,6 +114,6 @@ func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err err
 		BlockedPaths: PodsToOutside | LANToServices,
 		Text: fmt.Sprintf(
 			"forwarding is off for link %s, so pods get no answers from the outside; run: sysctl %s=1", name,
-			linkForwarding(name).name),
+			linkForwardingSysctl(name).name),
 	}}, nil
 }

@@ -34,10 +34,10 @@ const savedCopyComment = "matches only in a saved copy of this table"
 // isSavedCopy reports whether nft has loaded a table from a file.
 func (s *nsHandle) isSavedCopy(t nfnl.Table) bool {
 	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // if in doubt, treat the table as live
-	return fromSavedCopy(rules)
+	return rulesAreFromSavedCopy(rules)
 }
 
-func fromSavedCopy(rules []nfnl.Rule) bool {
+func rulesAreFromSavedCopy(rules []nfnl.Rule) bool {
 	return len(rules) > 0 && rules[0].Comment == savedCopyComment &&
 		len(rules[0].Exprs) < len(savedCopyRule(nfnl.Table{}, "").Exprs)
 }

@@ -27,13 +27,15 @@ type clusterAddrs struct {
 
 // rangeLayout says how the cluster's effective ranges differ from those in its Config. It is immutable.
 type rangeLayout struct {
-	added     []netip.Prefix // additional Service ranges, minus the ranges in the Config
-	resolvers []netip.Prefix // the host's DNS servers inside the ranges
-	networks  []netip.Prefix // the host's own networks, addresses and routes inside the ranges
+	addedServiceRanges []netip.Prefix // additional Service ranges, minus the ranges in the Config
+	hostResolvers      []netip.Prefix // the host's DNS servers inside the ranges
+	hostNetworks       []netip.Prefix // the host's own networks, addresses and routes inside the ranges
 }
 
 // hostOwnedRanges returns the parts of the ranges that the host already uses, and keeps.
-func (e *rangeLayout) hostOwnedRanges() []netip.Prefix { return slices.Concat(e.resolvers, e.networks) }
+func (e *rangeLayout) hostOwnedRanges() []netip.Prefix {
+	return slices.Concat(e.hostResolvers, e.hostNetworks)
+}
 
 func newClusterAddrs(c Config) *clusterAddrs {
 	addrs := &clusterAddrs{
@@ -60,7 +62,7 @@ func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix,
 // ServiceRanges returns the ranges in which a dataplane must drop packets to unallocated ClusterIPs.
 func (n *Network) ServiceRanges() (ranges []netip.Prefix) {
 	e := n.host.clusterAddrs().layout.Load()
-	spared := e.resolvers
+	spared := e.hostResolvers
 	if n.config.usesHostNode() { // the data path sees the machine's own traffic
 		spared = e.hostOwnedRanges()
 	}
@@ -112,14 +114,14 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 	}
 
 	if err := n.host.commit(batch); err != nil { // for example, a firewall has just deleted the table
-		c.tablesStale = true // repairRangeGuard rewrites the tables
+		c.tablesStale = true // repairRangeFilter rewrites the tables
 	}
 }
 
 // updateRangeLayout compares the cluster's ranges with the host's networks, and stores a new layout if that has
 // changed.
 func (n *Network) updateRangeLayout() error {
-	uses, err := n.host.listRangeUses(n.config)
+	uses, err := n.host.listHostAddrUses(n.config)
 	if err != nil {
 		return err
 	}
@@ -130,30 +132,30 @@ func (n *Network) updateRangeLayout() error {
 		// Keep the added ranges of this family, minus the parts that the Config covers already.
 		added := slices.DeleteFunc(slices.Clone(c.addedRanges), func(p netip.Prefix) bool { return !b.inFamily(p.Addr()) })
 		added = subtractPrefixes(added, []netip.Prefix{b.ServiceCIDR, b.PodCIDR, b.NodeCIDR})
-		next.added = append(next.added, added...)
+		next.addedServiceRanges = append(next.addedServiceRanges, added...)
 		// Find the host's DNS servers and networks inside each range.
 		for _, r := range append(added, b.ServiceCIDR, b.PodCIDR) {
 			for _, a := range c.resolvers {
 				if r.Contains(a) && !slices.Contains(n.config.DataPath.Addrs, a) {
-					next.resolvers = append(next.resolvers, singleIPPrefix(a))
+					next.hostResolvers = append(next.hostResolvers, singleIPPrefix(a))
 				}
 			}
 			for _, u := range uses {
-				next.networks = append(next.networks, u.hostPartsIn(r)...)
+				next.hostNetworks = append(next.hostNetworks, u.neededPrefixesIn(r)...)
 			}
 		}
 	}
 
 	// Sort the lists and remove duplicates, so that they can be compared with the old ones.
-	for _, all := range []*[]netip.Prefix{&next.added, &next.resolvers, &next.networks} {
+	for _, all := range []*[]netip.Prefix{&next.addedServiceRanges, &next.hostResolvers, &next.hostNetworks} {
 		slices.SortFunc(*all, comparePrefixes)
 		*all = slices.Compact(*all)
 	}
 
 	old := c.layout.Load()
-	if slices.Equal(old.added, next.added) &&
-		slices.Equal(old.resolvers, next.resolvers) &&
-		slices.Equal(old.networks, next.networks) {
+	if slices.Equal(old.addedServiceRanges, next.addedServiceRanges) &&
+		slices.Equal(old.hostResolvers, next.hostResolvers) &&
+		slices.Equal(old.hostNetworks, next.hostNetworks) {
 		return nil
 	}
 
@@ -169,9 +171,9 @@ func (n *Network) updateRangeLayout() error {
 	return nil
 }
 
-// repairRangeGuard rewrites the host's tables if they are stale, and reports ClusterIPs that other machines may use
+// repairRangeFilter rewrites the host's tables if they are stale, and reports ClusterIPs that other machines may use
 // too.
-func (n *Network) repairRangeGuard(context.Context) (found []HostProblem, err error) {
+func (n *Network) repairRangeFilter(context.Context) (found []HostProblem, err error) {
 	h, c := n.host, n.host.clusterAddrs()
 	if c.tablesStale {
 		h.tablesFingerprint = "" // forces repairTables to write

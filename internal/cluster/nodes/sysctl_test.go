@@ -27,7 +27,7 @@ func TestTheDefaultsOfAModuleThatIsLoadedLaterAreReplaced(t *testing.T) {
 	want := show()
 	netnstest.Run(t, n.lan.ns, "sysctl", "-e", "net.bridge.bridge-nf-call-iptables=1",
 		"net.ipv6.conf.default.disable_ipv6=0")
-	if n.reconcile(t.Context(), ticked); show() != want {
+	if n.reconcile(t.Context(), intervalElapsed); show() != want {
 		t.Error(netnstest.Diff(want, show()))
 	}
 }

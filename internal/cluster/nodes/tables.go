@@ -14,7 +14,7 @@ import (
 type tableBuilder struct {
 	*nfnl.Batch
 	nfnl.Table
-	mayBeSaved bool // users may save a copy of it; see savedCopyRule
+	needsSavedCopyRule bool // users may save a copy of it; see savedCopyRule
 }
 
 // replaceTable starts a new table. The same transaction deletes any existing table with that name.
@@ -29,7 +29,7 @@ func replaceTable(b *nfnl.Batch, t nfnl.Table) tableBuilder {
 func (t tableBuilder) setChain(name, kind string, hook nfnl.Hook, priority int32, rules ...exprs) {
 	t.AddChain(nfnl.Chain{Family: t.Family, Table: t.Name, Name: name, Type: kind, Hook: hook, Priority: priority})
 	t.FlushChain(t.Family, t.Name, name)
-	if t.mayBeSaved {
+	if t.needsSavedCopyRule {
 		t.AddRule(savedCopyRule(t.Table, name))
 	}
 	for _, r := range rules {
@@ -63,17 +63,17 @@ func tableFamily(ipv6 bool) nfnl.Family {
 
 // Priorities of chains.
 const (
-	rawPriority   = -300 // before connections are tracked
-	guardPriority = -150 // after connection tracking, and before the translation of destinations
-	portsPriority = nfnl.PriorityDNAT + 1
+	rawPriority         = -300 // before connections are tracked
+	rangeFilterPriority = -150 // after connection tracking, and before the translation of destinations
+	hostPortPriority    = nfnl.PriorityDNAT + 1
 	// egressPriority comes after the Service layer's own source translation at 100: a connection is translated once, by
 	// the first chain that does so.
 	egressPriority = nfnl.PrioritySNAT + 1
 )
 
-// checkSources drops IPv6 packets that pods send with a spoofed source address. For IPv4 the kernel does this itself;
+// addAntiSpoofingChain drops IPv6 packets that pods send with a spoofed source address. For IPv4 the kernel does this itself;
 // see podLinkSysctls. Without fib, the hostPort table does it.
-func (s *nsHandle) checkSources(t tableBuilder) {
+func (s *nsHandle) addAntiSpoofingChain(t tableBuilder) {
 	if t.Family == nfnl.IPv6 && !s.lacksFib(t.Family) {
 		t.setChain("sources", "filter", nfnl.Prerouting, rawPriority, allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix),
 			exprs{nfnl.ReversePathCheck(nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{0})}, drop()))

@@ -13,17 +13,17 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// findBlockedZone names the firewalls that keep other machines from Config.DNSZonePort. As with Ingresses, it is a port
+// findBlockedDNSPort names the firewalls that keep other machines from Config.DNSZonePort. As with Ingresses, it is a port
 // of the machine itself, so only the user may open it.
-func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error) {
+func (h *host) findBlockedDNSPort(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
 		// Skip if the zone is off, or if other machines are not meant to reach the cluster.
-		if b.zonePort == 0 || (b.hostNode == nil && !b.lanAccess) {
+		if b.dnsZonePort == 0 || (b.hostNode == nil && !b.lanAccess) {
 			continue
 		}
 
 		// Queries arrive on the uplink or, with a Host node, on the link with the node's address.
-		query := ruleeval.Packet{Hook: nfnl.Input, Port: b.zonePort}
+		query := ruleeval.Packet{Hook: nfnl.Input, Port: b.dnsZonePort}
 		lan := h.uplink(b.isIPv6())
 		if b.hostNode != nil {
 			query.Src = b.NodeCIDR
@@ -44,7 +44,7 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 		}
 
 		for _, ch := range slices.DeleteFunc(chains, func(ch nfnl.Chain) bool { return ch.Hook != nfnl.Input }) {
-			f, err := zoneBlockedBy(h.nft, b, ch, query)
+			f, err := checkDNSPortInChain(h.nft, b, ch, query)
 			if err != nil {
 				return nil, err
 			}
@@ -56,9 +56,9 @@ func (h *host) findBlockedZone(context.Context) (found []HostProblem, err error)
 	return found, nil
 }
 
-// zoneBlockedBy returns a problem if a chain drops DNS queries over UDP, or the zero value. The fix opens TCP too,
+// checkDNSPortInChain returns a problem if a chain drops DNS queries over UDP, or the zero value. The fix opens TCP too,
 // which clients need for long responses.
-func zoneBlockedBy(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
+func checkDNSPortInChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
 	query.Protocol = unix.IPPROTO_UDP
 	e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, query)
 	place, err := e.DropsAt(ch)
@@ -67,7 +67,7 @@ func zoneBlockedBy(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Pa
 	}
 
 	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
-	advice, fix := openPortsFix(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
+	advice, fix := openPortsCommands(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)
-	return HostProblem{Broken: true, Text: blockingText(place, ch, problem, advice, fix)}, nil
+	return HostProblem{Broken: true, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
 }

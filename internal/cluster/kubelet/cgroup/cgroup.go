@@ -49,7 +49,7 @@ func Dirs(path string) (dirs []string, err error) {
 
 	for _, h := range hierarchies {
 		// Only the names of the control files matter here, so empty limits will do.
-		hasController := func(s setting) bool { return h.hasControllerFor(s.file) }
+		hasController := func(s controlFileValue) bool { return h.hasControllerFor(s.file) }
 		if slices.ContainsFunc(h.limitSettings(Limits{}), hasController) {
 			dirs = append(dirs, filepath.Join(h.root, path))
 		}

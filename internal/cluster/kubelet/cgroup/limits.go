@@ -38,11 +38,11 @@ func SetLimits(path string, limits Limits) error {
 	return nil
 }
 
-// setting is the name of a cgroup control file and the value to write to it.
-type setting struct{ file, value string }
+// controlFileValue is the name of a cgroup control file and the value to write to it.
+type controlFileValue struct{ file, value string }
 
 // limitSettings converts limits to the control files of the hierarchy's cgroup version.
-func (h hierarchy) limitSettings(l Limits) []setting {
+func (h hierarchy) limitSettings(l Limits) []controlFileValue {
 	if h.isV2 {
 		return l.settingsV2()
 	}
@@ -50,8 +50,8 @@ func (h hierarchy) limitSettings(l Limits) []setting {
 }
 
 // settingsV1 converts the limits to cgroup v1 control files.
-func (l Limits) settingsV1() []setting {
-	return []setting{
+func (l Limits) settingsV1() []controlFileValue {
+	return []controlFileValue{
 		{"cpu.shares", strconv.FormatUint(l.CPUShares, 10)},
 		{"cpu.cfs_period_us", strconv.FormatUint(l.CPUPeriod, 10)},
 		{"cpu.cfs_quota_us", formatLimitV1(l.CPUQuota)},
@@ -76,7 +76,7 @@ func GetLimits(path string) (Limits, error) {
 			}
 			content, err := os.ReadFile(filepath.Join(h.root, path, control.file))
 			if err == nil {
-				err = limits.parseSetting(setting{file: control.file, value: strings.TrimSpace(string(content))})
+				err = limits.parseSetting(controlFileValue{file: control.file, value: strings.TrimSpace(string(content))})
 			}
 			if err != nil {
 				return Limits{}, fmt.Errorf("read the limits of cgroup %s: %w", path, err)
@@ -87,7 +87,7 @@ func GetLimits(path string) (Limits, error) {
 }
 
 // parseSetting parses the value of one control file into the matching fields of l.
-func (l *Limits) parseSetting(s setting) (err error) {
+func (l *Limits) parseSetting(s controlFileValue) (err error) {
 	// parseLimit returns 0 for "no limit", which is "max" or -1. It adds a parse error to the result err.
 	parseLimit := func(text string) (n int64) {
 		if text == "max" {
@@ -155,9 +155,9 @@ func formatLimitV2(limit int64) string {
 }
 
 // settingsV2 converts the limits to cgroup v2 control files. It converts shares to a weight as runc does (KEP-2254).
-func (l Limits) settingsV2() []setting {
+func (l Limits) settingsV2() []controlFileValue {
 	weight := 1 + (max(l.CPUShares, 2)-2)*9999/262142 // maps 2..262144 to 1..10000
-	return []setting{
+	return []controlFileValue{
 		{"cpu.weight", strconv.FormatUint(weight, 10)},
 		{"cpu.max", fmt.Sprintf("%s %d", formatLimitV2(l.CPUQuota), l.CPUPeriod)},
 		{"memory.max", formatLimitV2(l.Memory)},
@@ -184,7 +184,7 @@ func (h hierarchy) hasControllerFor(file string) bool {
 
 // writeSettings writes the settings that h has a controller for to the cgroup at path. It creates the cgroup only if
 // there is something to write.
-func writeSettings(h hierarchy, path string, settings []setting) error {
+func writeSettings(h hierarchy, path string, settings []controlFileValue) error {
 	created := false
 	for _, s := range settings {
 		if !h.hasControllerFor(s.file) {

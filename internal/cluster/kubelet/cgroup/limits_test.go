@@ -114,7 +114,7 @@ func TestWhatVersion2SaysIsWhatItWasGiven(t *testing.T) {
 
 func TestAControlFileOfWordsIsAnError(t *testing.T) {
 	for _, file := range []string{"cpu.shares", "cpu.weight", "cpu.max", "memory.max", "memory.limit_in_bytes"} {
-		if err := new(Limits).parseSetting(setting{file, "much"}); err == nil {
+		if err := new(Limits).parseSetting(controlFileValue{file, "much"}); err == nil {
 			t.Errorf("%s of much is fine", file)
 		}
 	}

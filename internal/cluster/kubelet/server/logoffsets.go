@@ -24,9 +24,9 @@ type logOffsetCache struct {
 
 // logOffset records how much of a log file was sent to a client.
 type logOffset struct {
-	file           os.FileInfo
-	stdout, stderr int64 // bytes sent per stream
-	sentAt         time.Time
+	file                     os.FileInfo
+	stdoutBytes, stderrBytes int64 // bytes sent per stream
+	sentAt                   time.Time
 }
 
 // store saves the log offset of a container, and evicts expired entries.

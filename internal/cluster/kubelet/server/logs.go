@@ -64,16 +64,16 @@ func (s Server) serveContainerLogs(w http.ResponseWriter, r *http.Request) {
 	stderr := &countingWriter{Writer: errOut}
 
 	file, _ := os.Stat(path) // nil if there is no log
-	err = logs.ReadLogs(r.Context(), path, instance.Id, options, logAwareRuntime{s.Runtime}, stdout, stderr)
+	err = logs.ReadLogs(r.Context(), path, instance.Id, options, logWaitingRuntime{s.Runtime}, stdout, stderr)
 
 	// kubectl may fetch the whole log of a stdinOnce container and then attach. Remember how much was sent, so that the
 	// attach does not send the same output again. Empty options mean that the whole log was requested.
 	if file != nil && *options == (logs.LogOptions{}) && isStdinOnce(pod, name) {
 		s.logOffsets.store(instance.Id, logOffset{
-			file:   file,
-			stdout: stdout.written,
-			stderr: stderr.written,
-			sentAt: time.Now(),
+			file:        file,
+			stdoutBytes: stdout.written,
+			stderrBytes: stderr.written,
+			sentAt:      time.Now(),
 		})
 	}
 

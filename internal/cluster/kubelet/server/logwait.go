@@ -18,14 +18,14 @@ const logFlushDelay = 100 * time.Millisecond
 // statusPollInterval is how often the runtime is polled while waiting for a container to start.
 const statusPollInterval = 50 * time.Millisecond
 
-// logAwareRuntime delays ContainerStatus until the container is running or its log is complete. This is needed because
+// logWaitingRuntime delays ContainerStatus until the container is running or its log is complete. This is needed because
 // ReadLogs (k8s.io/cri-client/pkg/logs) stops following a log as soon as it sees any state other than "running".
-type logAwareRuntime struct{ internalapi.RuntimeService }
+type logWaitingRuntime struct{ internalapi.RuntimeService }
 
 // ContainerStatus waits until the container has started, and returns its status. The wait is needed because a container
 // can write its first lines before the runtime reports it as running. For an exited container, it also waits until
 // logFlushDelay after the exit.
-func (r logAwareRuntime) ContainerStatus(ctx context.Context, id string,
+func (r logWaitingRuntime) ContainerStatus(ctx context.Context, id string,
 	verbose bool) (*cri.ContainerStatusResponse, error) {
 	var response *cri.ContainerStatusResponse
 	hasStarted := func(ctx context.Context) (_ bool, err error) {

@@ -42,7 +42,7 @@ func TestAnExitIsToldWhenTheLogIsWhole(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
 				f := &fixed{status: cri.ContainerStatus{State: tt.state, FinishedAt: start.Add(-tt.ago).UnixNano()}}
-				r, err := logAwareRuntime{f}.ContainerStatus(t.Context(), "id", false)
+				r, err := logWaitingRuntime{f}.ContainerStatus(t.Context(), "id", false)
 				if err != nil || r.Status.State != tt.state {
 					t.Fatalf("%v, %v", r, err)
 				}
@@ -60,10 +60,10 @@ func TestAStartIsToldWhenTheContainerRuns(t *testing.T) {
 			starts: time.Now().Add(time.Second)}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
 		defer cancel()
-		if r, err := (logAwareRuntime{f}).ContainerStatus(ctx, "id", false); err == nil {
+		if r, err := (logWaitingRuntime{f}).ContainerStatus(ctx, "id", false); err == nil {
 			t.Errorf("a client that leaves before the start gets %v", r)
 		}
-		r, err := logAwareRuntime{f}.ContainerStatus(t.Context(), "id", false)
+		r, err := logWaitingRuntime{f}.ContainerStatus(t.Context(), "id", false)
 		if err != nil || r.Status.State != cri.ContainerState_CONTAINER_RUNNING {
 			t.Errorf("%v, %v", r, err)
 		}

@@ -83,16 +83,16 @@ func (a stdinOnceAttacher) AttachContainer(ctx context.Context, _, _, _ string, 
 	// Skip the output that the client has already received through a log request.
 	path := a.logFile(a.pod, a.container)
 	sent := a.logOffsets.take(a.container.Id, path)
-	stdout := &skippingWriter{Writer: orDiscard(out), bytesToSkip: sent.stdout}
-	stderr := &skippingWriter{Writer: orDiscard(errOut), bytesToSkip: sent.stderr}
+	stdout := &skippingWriter{Writer: orDiscard(out), bytesToSkip: sent.stdoutBytes}
+	stderr := &skippingWriter{Writer: orDiscard(errOut), bytesToSkip: sent.stderrBytes}
 	options := &logs.LogOptions{Follow: true}
-	return logs.ReadLogs(ctx, path, a.container.Id, options, logAwareRuntime{a.Runtime}, stdout, stderr)
+	return logs.ReadLogs(ctx, path, a.container.Id, options, logWaitingRuntime{a.Runtime}, stdout, stderr)
 }
 
 // forwardStdin copies in to the container's stdin until EOF or until ctx is canceled.
 func (a stdinOnceAttacher) forwardStdin(ctx context.Context, in io.Reader) error {
 	// Attaching works only once the runtime reports the container as running. This call waits for that.
-	runtime := logAwareRuntime{a.Runtime}
+	runtime := logWaitingRuntime{a.Runtime}
 	if _, err := runtime.ContainerStatus(ctx, a.container.Id, false); err != nil {
 		return err
 	}

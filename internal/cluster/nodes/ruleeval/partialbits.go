@@ -10,7 +10,7 @@ import (
 )
 
 // partialBits is a value of which only some bits are known, such as an address within a prefix.
-type partialBits struct{ value, known []byte }
+type partialBits struct{ value, knownMask []byte }
 
 func unknownBits(length uint32) partialBits {
 	return partialBits{make([]byte, length), make([]byte, length)}
@@ -20,14 +20,14 @@ func knownBits(value []byte) partialBits {
 }
 
 func (b partialBits) allKnown() bool {
-	return !slices.ContainsFunc(b.known, func(k byte) bool { return k != 0xff })
+	return !slices.ContainsFunc(b.knownMask, func(k byte) bool { return k != 0xff })
 }
 
 // slice returns a copy of a part. Bytes beyond the end are unknown.
 func (b partialBits) slice(at, length uint32) partialBits {
 	part := unknownBits(length)
 	if int(at) < len(b.value) {
-		part.writeAt(0, partialBits{b.value[at:], b.known[at:]})
+		part.writeAt(0, partialBits{b.value[at:], b.knownMask[at:]})
 	}
 	return part
 }
@@ -36,7 +36,7 @@ func (b partialBits) slice(at, length uint32) partialBits {
 func (b partialBits) writeAt(at uint32, part partialBits) {
 	if int(at) < len(b.value) {
 		copy(b.value[at:], part.value)
-		copy(b.known[at:], part.known)
+		copy(b.knownMask[at:], part.knownMask)
 	}
 }
 
@@ -45,7 +45,7 @@ func (b partialBits) bitwise(mask, xor []byte) partialBits {
 	result := unknownBits(uint32(len(b.value)))
 	for i := range min(len(b.value), len(mask), len(xor)) {
 		result.value[i] = (b.value[i] & mask[i]) ^ xor[i]
-		result.known[i] = b.known[i] | ^mask[i]
+		result.knownMask[i] = b.knownMask[i] | ^mask[i]
 	}
 	return result
 }
@@ -56,7 +56,7 @@ func (b partialBits) compare(op uint32, with []byte) (matches, known bool) {
 		return false, false
 	}
 	for i := range with {
-		if (b.value[i]^with[i])&b.known[i] != 0 {
+		if (b.value[i]^with[i])&b.knownMask[i] != 0 {
 			return op == unix.NFT_CMP_NEQ, true
 		}
 	}
@@ -66,7 +66,7 @@ func (b partialBits) compare(op uint32, with []byte) (matches, known bool) {
 const registerSize = 16
 
 // registers are the data registers of nftables. All bits of the zero value are unknown.
-type registers struct{ value, known [4 * registerSize]byte }
+type registers struct{ value, knownMask [4 * registerSize]byte }
 
 // bytesFrom returns the bytes from a register on. There are 4 registers of 16 bytes, which are also 16 registers of 4
 // bytes.
@@ -77,7 +77,7 @@ func (r *registers) bytesFrom(register uint32) partialBits {
 	} else if register >= unix.NFT_REG_1 {
 		offset = min(offset, (register-unix.NFT_REG_1)*registerSize)
 	}
-	return partialBits{r.value[offset:], r.known[offset:]}
+	return partialBits{r.value[offset:], r.knownMask[offset:]}
 }
 
 func (r *registers) load(register, length uint32) partialBits {

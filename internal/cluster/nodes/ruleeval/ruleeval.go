@@ -71,19 +71,19 @@ func (p Packet) conntrackState() uint32 {
 
 // Outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
 type Outcome struct {
-	accepts, returns bool
-	droppedBy        string // the last rule that may drop it
+	mayAccept, mayReturn bool
+	droppedBy            string // the last rule that may drop it
 }
 
 // Evaluator follows one packet through one table.
 type Evaluator struct {
 	Packet
-	family  nfnl.Family // the packet's IP family
-	conn    *nfnl.Conn
-	table   nfnl.Table
-	visited map[string]Outcome // by chain; the kernel refuses loops
-	sets    []nfnl.Set
-	err     error // the first one
+	family   nfnl.Family // the packet's IP family
+	conn     *nfnl.Conn
+	table    nfnl.Table
+	visited  map[string]Outcome // by chain; the kernel refuses loops
+	sets     []nfnl.Set
+	firstErr error // the first one
 }
 
 // NewEvaluator returns an evaluator for the table of a chain.
@@ -104,9 +104,9 @@ func (e *Evaluator) Visited() map[string]Outcome { return e.visited }
 func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
 	o := e.evalChain(ch.Name)
 	switch {
-	case e.err != nil, o.accepts, o.returns && !ch.PolicyDrop:
-		return "", e.err
-	case o.returns:
+	case e.firstErr != nil, o.mayAccept, o.mayReturn && !ch.PolicyDrop:
+		return "", e.firstErr
+	case o.mayReturn:
 		return "the policy of the chain " + ch.Name, nil
 	}
 	return o.droppedBy, nil
@@ -119,7 +119,7 @@ func (e *Evaluator) evalChain(name string) (o Outcome) {
 		return known
 	}
 
-	e.visited[name] = Outcome{accepts: true} // rules that change while they are read can form a loop
+	e.visited[name] = Outcome{mayAccept: true} // rules that change while they are read can form a loop
 	defer func() { e.visited[name] = o }()
 
 	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
@@ -135,7 +135,7 @@ func (e *Evaluator) evalChain(name string) (o Outcome) {
 		case nfnl.Drop:
 			o.droppedBy = fmt.Sprintf("rule %d of the chain %s", i+1, name)
 		case nfnl.Return:
-			o.returns = true
+			o.mayReturn = true
 		case unix.NFT_CONTINUE:
 			endsChain = false
 		case nfnl.Jump, nfnl.Goto:
@@ -143,27 +143,27 @@ func (e *Evaluator) evalChain(name string) (o Outcome) {
 			if inner.droppedBy != "" {
 				o.droppedBy = inner.droppedBy
 			}
-			o.accepts = o.accepts || inner.accepts
+			o.mayAccept = o.mayAccept || inner.mayAccept
 			// If the target chain returns, a goto returns from this chain too, and a jump continues with the next rule.
-			o.returns = o.returns || (verdict.Code == nfnl.Goto && inner.returns)
-			endsChain = verdict.Code == nfnl.Goto || !inner.returns
+			o.mayReturn = o.mayReturn || (verdict.Code == nfnl.Goto && inner.mayReturn)
+			endsChain = verdict.Code == nfnl.Goto || !inner.mayReturn
 		default:
-			o.accepts = true
+			o.mayAccept = true
 		}
 
 		// One possible accept is enough, because only certain drops are reported.
-		if o.accepts || (endsChain && surelyMatches) {
+		if o.mayAccept || (endsChain && surelyMatches) {
 			return o
 		}
 	}
 
-	o.returns = true
+	o.mayReturn = true
 	return o
 }
 
 func (e *Evaluator) recordError(err error) {
-	if e.err == nil {
-		e.err = err
+	if e.firstErr == nil {
+		e.firstErr = err
 	}
 }
 
@@ -268,7 +268,7 @@ func (e *Evaluator) loadConntrack(key uint32) partialBits {
 		// Only the DNAT bit of the status is known.
 		status := partialBits{make([]byte, 4), nfnl.NativeU32(nfnl.CtStatusDNAT)}
 		if e.Translated {
-			status.value = status.known
+			status.value = status.knownMask
 		}
 		return status
 	}
