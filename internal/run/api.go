@@ -31,29 +31,29 @@ func (r *runner) startAPI() error {
 	gateways := gatewayapi.Installer{Bundle: bundle.Embedded(), Disabled: r.cfg.NoGatewayAPI, Notify: warn}
 	api, err := apiserver.Start(r.Context(), apiserver.Config{
 		Dir:                 r.inst.StateDir,
-		Listeners:           append([]net.Listener{r.apiLoopback, nodeListener}, r.published.APIListeners...),
+		Listeners:           append([]net.Listener{r.apiLoopbackListener, nodeListener}, r.publishedPorts.APIListeners...),
 		AdvertiseAddr:       r.apiAddr(),
 		ServiceCIDRs:        r.cfg.ServiceCIDRs(),
 		DNSAddrs:            r.cfg.DNSAddrs(),
 		ClusterDomain:       r.cfg.ClusterDomain,
 		MachineAddrs:        r.machineAddrs,
 		NodePortRange:       apiserver.PortRange{First: 30000, Last: 32767},
-		Dial:                r.dialFromAPI,
+		Dial:                r.dialForAPIServer,
 		Log:                 r.opt.Log,
 		CertificateLifetime: r.cfg.CertificateLifetime,
 		EventTTL:            r.cfg.EventTTL,
 		Notify:              warn,
 		Seed:                gateways.Seed,
-		PolicyWarning:       r.policies.policyWarning,
-		InstanceHandler:     r.gate,
-		Services:            r.gate,
+		PolicyWarning:       r.policyEnforcer.policyWarning,
+		InstanceHandler:     r.startupGate,
+		Services:            r.startupGate,
 	})
 	if err != nil {
 		return err
 	}
 
 	r.api.Store(api)
-	r.Run("size of the store", func(ctx context.Context) error { return reportStoreQuota(ctx, r.board, api.CheckQuota) })
+	r.Run("size of the store", func(ctx context.Context) error { return reportStoreQuota(ctx, r.statusBoard, api.CheckQuota) })
 	r.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 
 	// The timeout does not count the time in which this process is busy, so a slow machine does not fail.
@@ -76,8 +76,8 @@ func (r *runner) startAPI() error {
 func (r *runner) chooseAPIPort() (err error) {
 	const attempts = 100
 	for range attempts {
-		if r.apiLoopback, err = r.listenAPI("127.0.0.1"); err == nil {
-			r.OnClose(func() { r.apiLoopback.Close() })
+		if r.apiLoopbackListener, err = r.listenAPI("127.0.0.1"); err == nil {
+			r.OnClose(func() { r.apiLoopbackListener.Close() })
 			return nil
 		}
 		if r.opt.FixedAPIPort || r.cfg.Publish { // a container publishes one fixed port
@@ -113,8 +113,8 @@ func (r *runner) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
 	return from.DialContext(ctx, "tcp", addr.String())
 }
 
-// dialFromAPI dials on behalf of the API server. It reaches kubelets from the host, and pods and Services from a node.
-func (r *runner) dialFromAPI(ctx context.Context, network, addr string) (net.Conn, error) {
+// dialForAPIServer dials on behalf of the API server. It reaches kubelets from the host, and pods and Services from a node.
+func (r *runner) dialForAPIServer(ctx context.Context, network, addr string) (net.Conn, error) {
 	if to, err := netip.ParseAddrPort(addr); err == nil && model.PrefixesContain(r.cfg.NodeCIDRs(), to.Addr()) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}

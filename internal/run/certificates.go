@@ -46,7 +46,7 @@ func (r *runner) watchCertificates(ctx context.Context) error {
 			}
 		}
 
-		r.board.SetFindings("certificates", findings...)
+		r.statusBoard.SetFindings("certificates", findings...)
 		select {
 		case <-ctx.Done():
 			return nil

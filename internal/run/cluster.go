@@ -52,16 +52,16 @@ func (r *runner) startCluster() error {
 		return err
 	}
 
-	r.builder.Update(r.applyRestrictions)
-	r.Run("revisions", func(ctx context.Context) error { return r.board.Follow(ctx, r.builder) })
-	r.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, r.builder, kube.WatchAll) })
+	r.snapshotBuilder.Update(r.applyInstanceSettings)
+	r.Run("revisions", func(ctx context.Context) error { return r.statusBoard.Follow(ctx, r.snapshotBuilder) })
+	r.Run("source", func(ctx context.Context) error { return kube.Run(ctx, client, r.snapshotBuilder, kube.WatchAll) })
 
 	events, stop := statuswriter.StartEventRecorder(client)
 	r.OnClose(stop)
 	writers := statuswriter.API{
 		Client:         client,
-		Source:         r.builder,
-		Board:          r.board,
+		Source:         r.snapshotBuilder,
+		Board:          r.statusBoard,
 		Log:            r.opt.Log,
 		Events:         events,
 		FormerNetworks: r.cfg.Nodes[0].PreviousAddrs,
@@ -74,7 +74,7 @@ func (r *runner) startCluster() error {
 		return err
 	}
 
-	r.policies.start(r.Process)
+	r.policyEnforcer.start(r.Process)
 	if err := r.startKubelets(); err != nil {
 		return err
 	}
@@ -113,8 +113,8 @@ func (r *runner) isNodeAlive(name string) bool {
 	return err == nil && !n.IsPartitioned() && r.network.CanReachAPI(r.Context(), name)
 }
 
-// applyRestrictions copies settings of the instance into a batch, because they cannot be read from the API.
-func (r *runner) applyRestrictions(b *source.Batch) {
+// applyInstanceSettings copies settings of the instance into a batch, because they cannot be read from the API.
+func (r *runner) applyInstanceSettings(b *source.Batch) {
 	machines := r.cfg.HostAddrs()
 	for _, n := range r.cfg.Nodes {
 		machines = append(machines, n.Addrs...)
@@ -132,8 +132,8 @@ func (r *runner) applyRestrictions(b *source.Batch) {
 
 	b.ReserveAPIAddr(r.apiAddr())
 	b.LoadBalancing = loadBalancerDefaults(r.cfg)
-	if r.neighbours != nil {
-		b.LoadBalancing.ReservedAddrs = r.neighbours.AddrsInUse()
+	if r.neighbourProber != nil {
+		b.LoadBalancing.ReservedAddrs = r.neighbourProber.AddrsInUse()
 	}
 }
 
@@ -155,7 +155,7 @@ func (r *runner) startServices(api statuswriter.API) error {
 		r.OnClose(n.Services.Close)
 	}
 
-	if err := r.startServiceRanges(); err != nil {
+	if err := r.startServiceRangeSync(); err != nil {
 		return err
 	}
 
@@ -170,10 +170,10 @@ func (r *runner) startServices(api statuswriter.API) error {
 	// With --host, the node shares its network with other machines, and its address may change.
 	if r.cfg.HostIsNode {
 		r.network.WatchIngress(r.hostIngressExposure)
-		addresses.ProbeAddrs = r.neighbours.Probe
-		r.Run("other machines on the LAN", r.neighbours.Run)
+		addresses.ProbeAddrs = r.neighbourProber.Probe
+		r.Run("other machines on the LAN", r.neighbourProber.Run)
 		r.Run("address of this machine", func(ctx context.Context) error {
-			return machine.WatchAddresses(ctx, r.cfg, r.board, r.opt.Log)
+			return machine.WatchAddresses(ctx, r.cfg, r.statusBoard, r.opt.Log)
 		})
 	}
 
@@ -223,7 +223,7 @@ func (r *runner) hostIngressExposure() nodes.IngressExposure {
 	if ports != route.DefaultPorts {
 		return nodes.IngressExposure{}
 	}
-	ingressService := r.builder.Current().Service(model.IngressService)
+	ingressService := r.snapshotBuilder.Current().Service(model.IngressService)
 	return nodes.IngressExposure{
 		Ports:           [2]uint16{ports.HTTP, ports.HTTPS},
 		HasLoadBalancer: ingressService != nil && len(ingressService.LoadBalancerAddrs) > 0,
@@ -246,13 +246,13 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 	cfg := node.Config{
 		Node:                n.Node,
 		Source:              n.View,
-		Board:               r.board,
+		Board:               r.statusBoard,
 		Sockets:             r.sockets,
 		Log:                 r.opt.Log.With("node", n.Name),
 		KeepDeadConnections: r.cfg.KeepDeadConnections,
 		RecordWarning:       func(s model.ServiceName, reason, text string) { events.Warn(n.Name, s, reason, text) },
 		ExcludedServices:    map[model.ServiceName]bool{model.DNSService: true},
-		Collectors:          []prometheus.Collector{r.limits, r.policies.Collector(n.Name)},
+		Collectors:          []prometheus.Collector{r.connLimits, r.policyEnforcer.Collector(n.Name)},
 		Dataplane: &node.DataplaneConfig{
 			ServiceCIDRs:       r.network.ServiceRanges(),
 			IPv4Only:           !r.cfg.HasIPv6(),
@@ -269,16 +269,16 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 			Settings:               r.cfg.Ingress,
 			SharedNetns:            r.cfg.HostIsNode,
 			OnListenChange:         proxyChanged,
-			Spool:                  r.spool,
+			Spool:                  r.requestSpool,
 			DefaultCertificateFile: filepath.Join(r.inst.StateDir, "ingress-default.pem"),
 			ClusterDomain:          r.cfg.ClusterDomain,
 			Nameservers:            r.cfg.UpstreamDNS,
-			Budget:                 r.limits.Budget,
+			Budget:                 r.connLimits.Budget,
 			OnFailure:              api.RecordRequestFailure,
 		},
 	}
 	if r.cfg.NetworkPolicy != netpol.Off {
-		cfg.Ingress.Dial = r.policies.Dialer(netns.FromPath(n.Netns))
+		cfg.Ingress.Dial = r.policyEnforcer.Dialer(netns.FromPath(n.Netns))
 	}
 
 	if n.Heartbeat != nil {
@@ -291,8 +291,8 @@ func (r *runner) nodeConfig(n *fleet.Node, api statuswriter.API, events *statusw
 	return cfg
 }
 
-// leaseInterval is how often each kubelet renews its node Lease. The controllers wait 8 s for a renewal.
-const leaseInterval = 2 * time.Second
+// nodeLeaseInterval is how often each kubelet renews its node Lease. The controllers wait 8 s for a renewal.
+const nodeLeaseInterval = 2 * time.Second
 
 func (r *runner) startKubelets() error {
 	evictor, err := r.startEvictor()
@@ -374,7 +374,7 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 		OnStartCheck:        func(err error) { r.reportPodStartError(n.Name, err) },
 		RuntimeDirs:         r.containerd.PodDirs(),
 		RuntimeBinaries:     r.containerd.PodBinaries(),
-		LeaseInterval:       leaseInterval,
+		LeaseInterval:       nodeLeaseInterval,
 		Log:                 r.opt.Log,
 	})
 	if err != nil {
@@ -396,7 +396,7 @@ func (r *runner) reportPodStartError(node string, cause error) {
 			Text:   "no pod can start on " + node + ": " + strings.Join(strings.Fields(cause.Error()), " "),
 		})
 	}
-	r.board.SetFindings("pods of "+node, findings...)
+	r.statusBoard.SetFindings("pods of "+node, findings...)
 }
 
 // startControlSocket starts the image loader and serves the control socket, which the CLI and the dashboard query.
@@ -407,7 +407,7 @@ func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	}
 
 	loader := &unpack.Loader{
-		Store:               r.images,
+		Store:               r.imageStore,
 		Runtime:             imageService,
 		Log:                 r.opt.Log,
 		RemoveCorruptImages: r.containerd.RemoveCorruptImages,
@@ -426,13 +426,13 @@ func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	backend := control.NewBackend(control.Config{
 		Instance:         r.inst,
 		Settings:         r.cfg,
-		Source:           r.builder,
-		Board:            r.board,
+		Source:           r.snapshotBuilder,
+		Board:            r.statusBoard,
 		Fleet:            r.fleet,
 		Network:          r.network,
 		ExcludedServices: map[model.ServiceName]bool{model.DNSService: true},
 		Pods:             newPodLookup,
-		Policies:         r.policies.Enforcer,
+		Policies:         r.policyEnforcer.Enforcer,
 		Log:              r.opt.Log,
 	})
 
@@ -440,7 +440,7 @@ func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	backend.Images = loader.ListImages
 	backend.LoadImages = loader.Load
 	backend.RemoveImage = imagegc.Remover{
-		Store:   r.images,
+		Store:   r.imageStore,
 		Runtime: runtime,
 		Images:  imageService,
 		Untag:   r.containerd.Untag,
@@ -451,7 +451,7 @@ func (r *runner) startControlSocket(newPodLookup func(context.Context) *podlooku
 	}
 
 	// Also serve the read-only requests through the API server.
-	r.gate.SetHandler(backend.ReadOnlyMux())
+	r.startupGate.SetHandler(backend.ReadOnlyMux())
 
 	socket, err := r.sockets.Listener("control", func() (net.Listener, error) {
 		return controlsocket.Listen(r.inst.ControlSocket(), r.opt.Owner.UID)

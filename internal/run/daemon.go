@@ -11,10 +11,10 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// setUpDaemon prepares the process for memory pressure, user logout and system shutdown. It must run before containerd
+// setUpOOMScoreAndSystemd prepares the process for memory pressure, user logout and system shutdown. It must run before containerd
 // starts, because containerd inherits the OOM score and the systemd scope. Failures are not fatal, because the cluster
 // works regardless.
-func (r *runner) setUpDaemon() {
+func (r *runner) setUpOOMScoreAndSystemd() {
 	if err := containerd.LowerOOMScores(r.containerdConfig()); err != nil {
 		r.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
 	}

@@ -35,7 +35,7 @@ func (r *runner) startNetwork() error {
 	}
 
 	networkCfg := NetworkConfig(r.inst, r.cfg, r.opt.Log)
-	networkCfg.PolicyDenies = r.policies.deniesEgress
+	networkCfg.PolicyDenies = r.policyEnforcer.deniesEgress
 	for i, n := range networkCfg.Nodes {
 		if condition := conditions[n.Name]; condition != "" {
 			r.Printf("  node %s is %s; bring it back with `minato node start %s`", n.Name, condition, n.Name)
@@ -84,7 +84,7 @@ func (r *runner) reportHostProblems(problems []nodes.HostProblem) {
 	for _, f := range problems {
 		findings = append(findings, status.Observation{Part: "host", Text: f.Text, Broken: f.Broken})
 	}
-	r.board.SetFindings("host", findings...)
+	r.statusBoard.SetFindings("host", findings...)
 }
 
 // saveConfig saves the instance configuration. If the kubeconfig path has changed, it removes the cluster's context
@@ -110,8 +110,8 @@ func (r *runner) withNodeName(n *fleet.Node, start node.StartFunc) node.StartFun
 // createFleet creates the virtual nodes, restoring the conditions that the previous process saved.
 func (r *runner) createFleet(conditions map[string]string) error {
 	fleetCfg := fleet.Config{
-		Source:         r.builder,
-		Board:          r.board,
+		Source:         r.snapshotBuilder,
+		Board:          r.statusBoard,
 		Conditions:     conditions,
 		SaveConditions: r.inst.SaveNodeConditions,
 		SetLinkUp:      r.network.SetConnected,
@@ -199,10 +199,10 @@ func (r *runner) probeLANAddrs() error {
 	}
 
 	reserve := func(inUse map[netip.Addr]string) {
-		r.builder.Update(func(b *source.Batch) { b.LoadBalancing.ReservedAddrs = inUse })
+		r.snapshotBuilder.Update(func(b *source.Batch) { b.LoadBalancing.ReservedAddrs = inUse })
 	}
-	r.neighbours = machine.NewNeighbors(r.cfg.Nodes[0].Addrs, reserve, r.opt.Log)
-	return machine.ProbeAddressConflicts(r.Context(), r.neighbours, r.cfg.LoadBalancerRanges, r.Reporter)
+	r.neighbourProber = machine.NewNeighbors(r.cfg.Nodes[0].Addrs, reserve, r.opt.Log)
+	return machine.ProbeAddressConflicts(r.Context(), r.neighbourProber, r.cfg.LoadBalancerRanges, r.Reporter)
 }
 
 // NetworkConfig derives the node network configuration from an instance's settings.
@@ -213,7 +213,7 @@ func NetworkConfig(inst instance.Instance, cfg instance.Config, log *slog.Logger
 		HostPorts:   []uint16{cfg.APIPort},
 		LANAccess:   cfg.LANAccess,
 		Log:         log,
-		RangesFixed: existsWithSameRanges(inst, cfg),
+		RangesFixed: instanceExistsWithSameRanges(inst, cfg),
 		Resolvers:   resolverAddrs(cfg),
 	}
 

@@ -23,8 +23,8 @@ import (
 // but start before it.
 type lazyEnforcer struct {
 	*policies.Enforcer
-	ready   chan struct{} // closed when the Enforcer may be used
-	warning atomic.Pointer[string]
+	ready       chan struct{} // closed when the Enforcer may be used
+	modeWarning atomic.Pointer[string]
 }
 
 // waitUntilReady blocks until the Enforcer has started or ctx is done. A started Enforcer is returned even if ctx is
@@ -45,7 +45,7 @@ func (e *lazyEnforcer) waitUntilReady(ctx context.Context) (*policies.Enforcer, 
 
 // policyWarning returns the warning for the current NetworkPolicy mode, if any. See apiserver.Config.PolicyWarning.
 func (e *lazyEnforcer) policyWarning() string {
-	if text := e.warning.Load(); text != nil {
+	if text := e.modeWarning.Load(); text != nil {
 		return *text
 	}
 	return ""
@@ -80,7 +80,7 @@ func (r *runner) createEnforcer(writers statuswriter.API) (err error) {
 		}
 	}
 
-	r.policies.warning.Store(new(r.cfg.NetworkPolicy.Warning()))
+	r.policyEnforcer.modeWarning.Store(new(r.cfg.NetworkPolicy.Warning()))
 	cfg := policies.Config{API: writers, Mode: r.cfg.NetworkPolicy, LastWriteVersion: api.LastWriteRevision}
 	if cfg.Sandboxes, err = r.containerd.ListSandboxes(r.Context()); err != nil {
 		return err
@@ -102,7 +102,7 @@ func (r *runner) createEnforcer(writers statuswriter.API) (err error) {
 		})
 	}
 
-	r.policies.Enforcer, err = policies.New(cfg)
+	r.policyEnforcer.Enforcer, err = policies.New(cfg)
 	return err
 }
 

@@ -31,9 +31,9 @@ func resolverAddrs(cfg instance.Config) (addrs []netip.Addr) {
 	return slices.Compact(addrs)
 }
 
-// existsWithSameRanges reports whether the instance already exists with the ranges in cfg. In that case, only `minato
+// instanceExistsWithSameRanges reports whether the instance already exists with the ranges in cfg. In that case, only `minato
 // delete` can change them.
-func existsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
+func instanceExistsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
 	saved, ok, err := inst.LoadConfig()
 	return ok && err == nil && saved.ChangedImmutableFlag(cfg) == ""
 }
@@ -41,12 +41,12 @@ func existsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
 // resolverPollInterval is how often the host's list of DNS servers is reread.
 const resolverPollInterval = 2 * time.Second
 
-// startServiceRanges keeps the host and the data planes in sync with the ServiceCIDR objects, the ClusterIPs and the
+// startServiceRangeSync keeps the host and the data planes in sync with the ServiceCIDR objects, the ClusterIPs and the
 // host's DNS servers.
 //
 // It must run before the data planes start. Otherwise, after a restart, they would briefly stop dropping traffic to
 // unallocated ClusterIPs in ranges that were added later.
-func (r *runner) startServiceRanges() error {
+func (r *runner) startServiceRangeSync() error {
 	changed := wake.New()
 	serviceCIDRs, err := r.api.Load().WatchServiceCIDRs(changed.Notify)
 	if err != nil {
@@ -66,7 +66,7 @@ func (r *runner) startServiceRanges() error {
 			r.network.SetServiceRanges(ctx, knownCIDRs, knownServers)
 		}
 		if wanted := r.network.ServiceRanges(); !slices.Equal(wanted, guarded) {
-			guarded = r.guardServiceRanges(wanted)
+			guarded = r.dropUnallocatedClusterIPs(wanted)
 		}
 	}
 
@@ -89,9 +89,9 @@ func (r *runner) startServiceRanges() error {
 	return nil
 }
 
-// guardServiceRanges makes every node drop traffic to unallocated ClusterIPs in ranges. It returns ranges, or nil if
+// dropUnallocatedClusterIPs makes every node drop traffic to unallocated ClusterIPs in ranges. It returns ranges, or nil if
 // any node failed.
-func (r *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
+func (r *runner) dropUnallocatedClusterIPs(ranges []netip.Prefix) []netip.Prefix {
 	var findings []status.Observation
 	for _, n := range r.fleet.Nodes {
 		if err := n.Services.SetServiceCIDRs(ranges); err != nil {
@@ -103,7 +103,7 @@ func (r *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 		}
 	}
 
-	r.board.SetFindings("Service ranges", findings...)
+	r.statusBoard.SetFindings("Service ranges", findings...)
 	if len(findings) > 0 {
 		return nil
 	}
@@ -112,12 +112,12 @@ func (r *runner) guardServiceRanges(ranges []netip.Prefix) []netip.Prefix {
 
 // watchClusterIPs forwards ClusterIP changes to the node network until ctx is done.
 func (r *runner) watchClusterIPs(ctx context.Context) error {
-	changed, cancel := r.builder.Subscribe()
+	changed, cancel := r.snapshotBuilder.Subscribe()
 	defer cancel()
 
 	prev := model.EmptySnapshot()
 	for {
-		next := r.builder.Current()
+		next := r.snapshotBuilder.Current()
 		var removed []netip.Addr
 		added := map[netip.Addr]string{}
 		for _, c := range model.Diff(prev, next).Services {

@@ -8,9 +8,9 @@ import (
 	"minato/internal/apply/status"
 )
 
-// watchRegistries periodically reloads the registry settings and reports problems with them. The kubelets also reload
+// watchRegistrySettings periodically reloads the registry settings and reports problems with them. The kubelets also reload
 // the settings before each pull.
-func (r *runner) watchRegistries() {
+func (r *runner) watchRegistrySettings() {
 	const period = 5 * time.Second
 	if r.cfg.RegistryHostsDir == "" {
 		return
@@ -34,7 +34,7 @@ func (r *runner) watchRegistries() {
 		}
 
 		reported = findings
-		r.board.SetFindings("registries", findings...)
+		r.statusBoard.SetFindings("registries", findings...)
 	}
 
 	report()

@@ -14,9 +14,9 @@ import (
 	"minato/internal/sys/handover"
 )
 
-// acquireInstance takes the instance lock. With --replace, it first takes over from the running process and inherits
+// lockOrTakeOverInstance takes the instance lock. With --replace, it first takes over from the running process and inherits
 // its sockets. replaced reports whether there was such a process.
-func (r *runner) acquireInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
+func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
 	r.sockets = handover.New()
 	unlock, err = r.inst.Lock()
 	switch {

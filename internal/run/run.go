@@ -91,25 +91,25 @@ type runner struct {
 	cfg  instance.Config
 	opt  Options
 	*progress.Reporter
-	builder *source.Builder
-	board   *status.Board
+	snapshotBuilder *source.Builder
+	statusBoard     *status.Board
 
-	sockets *handover.Set
-	spool   *spool.Store      // stores buffered requests for all nodes
-	limits  *connlimit.Limits // limits the connections accepted on sockets
+	sockets      *handover.Set
+	requestSpool *spool.Store      // stores buffered requests for all nodes
+	connLimits   *connlimit.Limits // limits the connections accepted on sockets
 	*lifecycle.Process
 
-	apiLoopback  net.Listener
-	published    publish.Ports
-	machineAddrs []netip.Addr // the addresses that model.HostDNSName resolves to
-	network      *nodes.Network
-	fleet        *fleet.Fleet
-	neighbours   *neighbours.Prober // nil if no other machines are on the nodes' network
-	containerd   *containerd.Daemon
-	images       *images.Store
-	gate         *publish.Gate
-	api          atomic.Pointer[apiserver.Server]
-	policies     lazyEnforcer
+	apiLoopbackListener net.Listener
+	publishedPorts      publish.Ports
+	machineAddrs        []netip.Addr // the addresses that model.HostDNSName resolves to
+	network             *nodes.Network
+	fleet               *fleet.Fleet
+	neighbourProber     *neighbours.Prober // nil if no other machines are on the nodes' network
+	containerd          *containerd.Daemon
+	imageStore          *images.Store
+	startupGate         *publish.Gate
+	api                 atomic.Pointer[apiserver.Server]
+	policyEnforcer      lazyEnforcer
 }
 
 // Up starts the instance and returns when its nodes are ready. The instance stops when ctx is done. If Up fails, pods
@@ -123,24 +123,24 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 	}
 
 	r := &runner{
-		inst:     inst,
-		cfg:      cfg,
-		opt:      opt,
-		Reporter: progress.New(opt.Progress),
-		builder:  source.NewBuilder(),
-		board:    new(status.Board),
-		limits:   connlimit.New(opt.Log, baseMemory),
+		inst:            inst,
+		cfg:             cfg,
+		opt:             opt,
+		Reporter:        progress.New(opt.Progress),
+		snapshotBuilder: source.NewBuilder(),
+		statusBoard:     new(status.Board),
+		connLimits:      connlimit.New(opt.Log, controlPlaneMemory),
 	}
-	r.policies.ready = make(chan struct{})
-	r.spool = spool.New(inst.StateDir, spool.Limits{Files: r.limits.Budget.SpareFiles}, opt.Log)
+	r.policyEnforcer.ready = make(chan struct{})
+	r.requestSpool = spool.New(inst.StateDir, spool.Limits{Files: r.connLimits.Budget.SpareFiles}, opt.Log)
 
 	r.Printf("minato: instance %s, %s, state in %s", inst.Name, plural.Count(len(cfg.Nodes), "node"), inst.StateDir)
-	unlock, replaced, err := r.acquireInstance(ctx)
+	unlock, replaced, err := r.lockOrTakeOverInstance(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	r.sockets.WrapListeners(r.limits.Listener)
+	r.sockets.WrapListeners(r.connLimits.Listener)
 	r.Process = lifecycle.New(ctx, r.sockets, opt.Log)
 	r.OnClose(unlock)
 	r.Run("log rotation", r.rotateLogs)
@@ -206,8 +206,8 @@ func (r *runner) start() error {
 		return err
 	}
 
-	r.published = publish.Ports{Process: r.Process, Sockets: r.sockets, Board: r.board, Log: r.opt.Log}
-	if err := r.published.Open(r.cfg); err != nil {
+	r.publishedPorts = publish.Ports{Process: r.Process, Sockets: r.sockets, Board: r.statusBoard, Log: r.opt.Log}
+	if err := r.publishedPorts.Open(r.cfg); err != nil {
 		return err
 	}
 	if err := r.Step("network", r.startNetwork); err != nil {
@@ -218,10 +218,10 @@ func (r *runner) start() error {
 	lan := control.LANDialer{
 		Settings:  r.cfg,
 		Interface: nodes.HostLinkName(r.inst.Name),
-		Source:    r.builder,
+		Source:    r.snapshotBuilder,
 		Fleet:     r.fleet,
 	}
-	r.gate = publish.NewGate(r.Context(), lan)
+	r.startupGate = publish.NewGate(r.Context(), lan)
 
 	// Run three steps in parallel, and wait for all of them.
 	results := make(chan error, 2)
@@ -239,13 +239,13 @@ func (r *runner) start() error {
 		return err
 	}
 
-	r.published.Forward(lan)
+	r.publishedPorts.Forward(lan)
 	zoneServer := zone.Server{
 		Instance: r.inst,
 		Settings: r.cfg,
-		Source:   r.builder,
+		Source:   r.snapshotBuilder,
 		Sockets:  r.sockets,
-		Board:    r.board,
+		Board:    r.statusBoard,
 		Log:      r.opt.Log,
 	}
 	if err := zoneServer.Start(r.Process, startupTimeout); err != nil {
@@ -260,8 +260,8 @@ func (r *runner) start() error {
 		return err
 	}
 
-	r.policies.awaitInitialSync(r.Context(), r.Reporter)
-	for _, f := range r.board.Findings() {
+	r.policyEnforcer.awaitInitialSync(r.Context(), r.Reporter)
+	for _, f := range r.statusBoard.Findings() {
 		if f.Broken {
 			r.Printf("  problem: %s", f.Text)
 		}
@@ -280,11 +280,11 @@ func (r *runner) start() error {
 		return err
 	}
 
-	r.gate.Open()
+	r.startupGate.Open()
 	r.cleanUpRemovedNodes()
 	return nil
 }
 
-// baseMemory is the memory reserved for the API server, the controllers and containerd. The remainder is available for
+// controlPlaneMemory is the memory reserved for the API server, the controllers and containerd. The remainder is available for
 // client connections to the proxies.
-const baseMemory = 384 << 20
+const controlPlaneMemory = 384 << 20

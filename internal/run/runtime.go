@@ -28,11 +28,11 @@ func (r *runner) startRuntime() (err error) {
 		return err
 	}
 
-	r.setUpDaemon()
-	if r.images, err = images.Open(r.inst.ImagesDir(), r.opt.Log); err != nil {
+	r.setUpOOMScoreAndSystemd()
+	if r.imageStore, err = images.Open(r.inst.ImagesDir(), r.opt.Log); err != nil {
 		return err
 	}
-	if err := r.images.EnsurePauseImage(); err != nil {
+	if err := r.imageStore.EnsurePauseImage(); err != nil {
 		return err
 	}
 
@@ -49,7 +49,7 @@ func (r *runner) startRuntime() (err error) {
 	}
 
 	authorization := "Bearer " + hex.EncodeToString(key)
-	r.runHTTP("image mirror", mirror, r.images.MirrorHandler(authorization))
+	r.runHTTP("image mirror", mirror, r.imageStore.MirrorHandler(authorization))
 
 	// The CNI plugin passes its requests to this process over a Unix socket.
 	socket, err := r.sockets.Listener("cni", func() (net.Listener, error) { return listenRootOnly(r.inst.CNISocket()) })
@@ -63,7 +63,7 @@ func (r *runner) startRuntime() (err error) {
 			APIAddr:         r.apiAddr(),
 			HostIsNode:      r.cfg.HostIsNode,
 			ServiceRanges:   r.cfg.ServiceCIDRs(),
-			WaitForEnforcer: r.policies.waitUntilReady,
+			WaitForEnforcer: r.policyEnforcer.waitUntilReady,
 		}, r.opt.Log))
 
 	runtimeCfg := r.containerdConfig()
@@ -79,7 +79,7 @@ func (r *runner) startRuntime() (err error) {
 	}
 
 	r.OnClose(r.containerd.Close)
-	r.watchRegistries()
+	r.watchRegistrySettings()
 	return nil
 }
 
@@ -110,7 +110,7 @@ func (r *runner) startRegistry(loader *unpack.Loader) error {
 		if err != nil {
 			return fmt.Errorf("listen for the image registry; choose another --registry-port: %w", err)
 		}
-		r.runHTTP("image registry", l, &images.Registry{Store: r.images, Host: host, OnPush: loader.UnpackPushed})
+		r.runHTTP("image registry", l, &images.Registry{Store: r.imageStore, Host: host, OnPush: loader.UnpackPushed})
 	}
 
 	r.Run("address of the image registry", func(ctx context.Context) error {
@@ -162,8 +162,8 @@ func (r *runner) startEvictor() (*kubelet.Evictor, error) {
 		Runtime:    runtime,
 		Images:     imageService,
 		Log:        r.opt.Log,
-		PinnedRefs: r.images.PinnedRefs,
-		OnRemove:   r.images.Remove,
+		PinnedRefs: r.imageStore.PinnedRefs,
+		OnRemove:   r.imageStore.Remove,
 		StatDisk:   func() (imagegc.DiskStats, error) { return imagegc.StatDisk(r.inst.ContainerdDir()) },
 	}
 

@@ -19,7 +19,7 @@ import (
 
 // contentPath returns a path inside containerd's content store.
 func (p paths) contentPath(path ...string) string {
-	return filepath.Join(p.root, "io.containerd.content.v1.content", filepath.Join(path...))
+	return filepath.Join(p.rootDir, "io.containerd.content.v1.content", filepath.Join(path...))
 }
 
 // removePartialDownloads deletes unfinished blob downloads; containerd must not be running. containerd would resume
@@ -29,7 +29,7 @@ func (p paths) removePartialDownloads() error { return os.RemoveAll(p.contentPat
 // removeMissingBlobRecords deletes containerd's records of blobs whose files are missing. containerd 1.6 records a blob
 // before its directory entry is synced, and never downloads a recorded blob again.
 func (d *Daemon) removeMissingBlobRecords(ctx context.Context) error {
-	ctx, conn, err := d.dialAPI(ctx)
+	ctx, conn, err := d.dialNativeAPI(ctx)
 	if err != nil {
 		return err
 	}

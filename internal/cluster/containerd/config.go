@@ -44,26 +44,26 @@ func (c Config) RootDir() string { return filepath.Join(c.Dir, "root") }
 
 func (c Config) filePaths() paths {
 	return paths{
-		config: filepath.Join(c.Dir, "config.toml"),
-		log:    filepath.Join(c.Dir, "containerd.log"),
-		pid:    filepath.Join(c.RunDir, "containerd.pid"),
-		socket: c.Socket(),
-		root:   c.RootDir(),
-		state:  filepath.Join(c.RunDir, "state"),
-		runc:   filepath.Join(c.RunDir, "runc"),
+		configFile:   filepath.Join(c.Dir, "config.toml"),
+		logFile:      filepath.Join(c.Dir, "containerd.log"),
+		pidFile:      filepath.Join(c.RunDir, "containerd.pid"),
+		socket:       c.Socket(),
+		rootDir:      c.RootDir(),
+		stateDir:     filepath.Join(c.RunDir, "state"),
+		runcStateDir: filepath.Join(c.RunDir, "runc"),
 	}
 }
 
 // paths holds the paths of the files and directories that containerd and runc use.
 type paths struct {
-	config, log, pid, socket string
-	root                     string // images and snapshots
-	state                    string // state of running containers
-	runc                     string // runc's state of running containers
+	configFile, logFile, pidFile, socket string
+	rootDir                              string // images and snapshots
+	stateDir                             string // state of running containers
+	runcStateDir                         string // runc's state of running containers
 }
 
-// settings holds the values for the config.toml templates.
-type settings struct {
+// templateValues holds the values for the config.toml templates.
+type templateValues struct {
 	Root, State, Socket, RuncRoot string
 	CNIBin, CNIConf, Certs        string
 	PauseImage, Snapshotter       string
@@ -148,7 +148,7 @@ const configV3Template = "version = 3\n" + commonTemplate + `[plugins.'io.contai
 `
 
 // renderConfig returns the config.toml for the given version of containerd.
-func (s settings) renderConfig(v *version.Version) (string, error) {
+func (s templateValues) renderConfig(v *version.Version) (string, error) {
 	layout := configV2Template
 	if v.Major() >= 2 {
 		layout = configV3Template
@@ -166,10 +166,10 @@ func (s settings) renderConfig(v *version.Version) (string, error) {
 }
 
 // detectSettings tests what this machine supports, and returns settings that work on it.
-func (c Config) detectSettings() (settings, error) {
+func (c Config) detectSettings() (templateValues, error) {
 	canLowerOOM, err := canLowerOOMScore()
 	if err != nil {
-		return settings{}, fmt.Errorf("test whether oom_score_adj can be lowered: %w", err)
+		return templateValues{}, fmt.Errorf("test whether oom_score_adj can be lowered: %w", err)
 	}
 
 	snapshotter := "overlayfs"
@@ -180,11 +180,11 @@ func (c Config) detectSettings() (settings, error) {
 	}
 
 	files := c.filePaths()
-	return settings{
-		Root:        files.root,
-		State:       files.state,
+	return templateValues{
+		Root:        files.rootDir,
+		State:       files.stateDir,
 		Socket:      files.socket,
-		RuncRoot:    files.runc,
+		RuncRoot:    files.runcStateDir,
 		CNIBin:      c.CNIBinDir(),
 		CNIConf:     c.CNIConfDir(),
 		Certs:       filepath.Join(c.Dir, "certs.d"),
@@ -214,7 +214,7 @@ func (c Config) writeConfig(v *version.Version) (changed bool, err error) {
 	if _, err := c.newHostsDir(v).Sync(); err != nil {
 		return false, err
 	}
-	return writeIfChanged(c.filePaths().config, text)
+	return writeIfChanged(c.filePaths().configFile, text)
 }
 
 // newHostsDir returns the HostsDir that manages containerd's registry settings.

@@ -24,7 +24,7 @@ func TestParseVersion(t *testing.T) {
 }
 
 func TestTheConfigurationFollowsContainerdsVersion(t *testing.T) {
-	s := settings{Root: "/r", State: "/s", Socket: "/c.sock", CNIBin: "/bin dir", PauseImage: "pause",
+	s := templateValues{Root: "/r", State: "/s", Socket: "/c.sock", CNIBin: "/bin dir", PauseImage: "pause",
 		Snapshotter: "native", RestrictOOM: true}
 	for _, c := range []struct {
 		v     string

@@ -46,9 +46,9 @@ type Daemon struct {
 	supervisor sync.WaitGroup
 
 	layersMu sync.Mutex // held while layers are checked or synced
-	// layersChecked is true if the last RemoveCorruptImages succeeded. A layer without syncedLabel must then have been
+	// lastLayerCheckSucceeded is true if the last RemoveCorruptImages succeeded. A layer without syncedLabel must then have been
 	// unpacked since. It is guarded by layersMu.
-	layersChecked bool
+	lastLayerCheckSucceeded bool
 }
 
 // Start adopts the instance's containerd if it is running, and starts it otherwise. It returns once the CRI is ready
@@ -124,13 +124,13 @@ func installedVersion(ctx context.Context) (*version.Version, error) {
 // runningPID returns the PID of this instance's containerd, or 0 if it is not running. It does not trust a stale pid
 // file.
 func (p paths) runningPID() int {
-	data, err := os.ReadFile(p.pid)
+	data, err := os.ReadFile(p.pidFile)
 	if err != nil {
 		return 0
 	}
 
 	pid, err := strconv.Atoi(strings.TrimSpace(string(data)))
-	if err != nil || !slices.Contains(findProcesses("containerd", p.config), pid) {
+	if err != nil || !slices.Contains(findProcesses("containerd", p.configFile), pid) {
 		return 0
 	}
 	return pid
@@ -141,11 +141,11 @@ func (p paths) runningPID() int {
 func (p paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	flags := os.O_CREATE | os.O_WRONLY | os.O_APPEND
 	// Start the log afresh once it exceeds 8 MiB.
-	if fi, err := os.Stat(p.log); err == nil && fi.Size() > 8<<20 {
+	if fi, err := os.Stat(p.logFile); err == nil && fi.Size() > 8<<20 {
 		flags |= os.O_TRUNC
 	}
 
-	log, err := os.OpenFile(p.log, flags, 0o600)
+	log, err := os.OpenFile(p.logFile, flags, 0o600)
 	if err != nil {
 		return 0, nil, fmt.Errorf("open containerd's log: %w", err)
 	}
@@ -153,7 +153,7 @@ func (p paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	// The shell writes the pid file and then execs containerd, so containerd never runs without a pid file, even if this
 	// process crashes.
 	cmd := exec.Command("/bin/sh", "-c", `echo $$ > "$0" && exec containerd --config "$1" --log-level warn`,
-		p.pid, p.config)
+		p.pidFile, p.configFile)
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -191,15 +191,15 @@ func (p paths) waitUntilReady(ctx context.Context, pid int, exited <-chan struct
 		if status.Code(pingErr) == codes.Unimplemented {
 			return fmt.Errorf(
 				"%w; if its database is damaged, remove %s and start again (loaded images are kept); the end of %s:\n%s",
-				errStart, p.root, p.log, tailFile(p.log, 2))
+				errStart, p.rootDir, p.logFile, tailFile(p.logFile, 2))
 		}
 
 		select {
 		case <-exited:
-			return fmt.Errorf("%w; the end of %s:\n%s", errStart, p.log, tailFile(p.log, 10))
+			return fmt.Errorf("%w; the end of %s:\n%s", errStart, p.logFile, tailFile(p.logFile, 10))
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w: %w; the end of %s:\n%s", errStart, context.Cause(ctx), pingErr, p.log,
-				tailFile(p.log, 10))
+			return fmt.Errorf("%w: %w: %w; the end of %s:\n%s", errStart, context.Cause(ctx), pingErr, p.logFile,
+				tailFile(p.logFile, 10))
 		case <-tick.C:
 		}
 	}
@@ -249,7 +249,7 @@ func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 		case <-time.After(time.Until(launchedAt.Add(time.Second))):
 		}
 
-		d.cfg.Log.Error("containerd exited; restarting it", "log", tailFile(d.paths.log, 3))
+		d.cfg.Log.Error("containerd exited; restarting it", "log", tailFile(d.paths.logFile, 3))
 		launchedAt = time.Now()
 		_, next, err := d.paths.startProcess()
 		if err != nil {
@@ -276,12 +276,12 @@ func (d *Daemon) ConnectCRI(ctx context.Context) (internalapi.RuntimeService, in
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("connect to containerd: %w", err), runtime.Close(ctx))
 	}
-	return runtime, syncedImages{ImageService: images, daemon: d}, nil
+	return runtime, syncingImageService{ImageService: images, daemon: d}, nil
 }
 
-// dialAPI connects to containerd's native API, for calls that the CRI lacks. The returned context selects the CRI's
+// dialNativeAPI connects to containerd's native API, for calls that the CRI lacks. The returned context selects the CRI's
 // containerd namespace.
-func (d *Daemon) dialAPI(ctx context.Context) (context.Context, *grpc.ClientConn, error) {
+func (d *Daemon) dialNativeAPI(ctx context.Context) (context.Context, *grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("unix://"+d.paths.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	return metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), conn, err
 }

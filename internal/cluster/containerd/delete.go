@@ -21,9 +21,9 @@ import (
 	"minato/internal/cluster/mounts"
 )
 
-// sharedDirs lists the directories that containerd and libcni create regardless of their configuration, innermost
+// hostWideDirs lists the directories that containerd and libcni create regardless of their configuration, innermost
 // first. They are removed only if empty.
-var sharedDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd", cniResultsDir, "/var/lib/cni"}
+var hostWideDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd", cniResultsDir, "/var/lib/cni"}
 
 // Delete stops the instance's containerd and its pods, and removes everything they leave behind: processes, mounts,
 // sockets and directories. It is a no-op if there is nothing to remove. It continues after errors and returns all of
@@ -69,19 +69,19 @@ func (c Config) stopAndCleanUp(ctx context.Context) error {
 	errs = append(errs,
 		files.killContainers(ctx),
 		files.killShims(ctx),
-		files.removeSockets(),
+		files.removeShimSockets(),
 		mounts.UnmountBelow(c.Dir, c.RunDir),
 		removeCNIResults(bundles),
-		removeWritableLayers(files.root),
-		os.RemoveAll(files.state),
-		os.RemoveAll(files.runc),
+		removeWritableLayers(files.rootDir),
+		os.RemoveAll(files.stateDir),
+		os.RemoveAll(files.runcStateDir),
 	)
 	if c.CgroupRoot != "" {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}
 
 	// Other containerd instances may still use the shared directories, so it is no error if those stay.
-	for _, file := range append(slices.Clip(sharedDirs), files.pid, files.socket, files.socket+".ttrpc") {
+	for _, file := range append(slices.Clip(hostWideDirs), files.pidFile, files.socket, files.socket+".ttrpc") {
 		err := os.Remove(file)
 		inUse := errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) // EBUSY: a mount point
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !inUse {

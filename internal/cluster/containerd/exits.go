@@ -14,7 +14,7 @@ import (
 // ctx is canceled or the connection breaks. It uses containerd's native events, because the CRI has GetContainerEvents
 // only since containerd 1.7. The CRI may report the exit slightly later.
 func (d *Daemon) WatchExits(ctx context.Context, exited func(id string)) error {
-	ctx, conn, err := d.dialAPI(ctx)
+	ctx, conn, err := d.dialNativeAPI(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to containerd's events: %w", err)
 	}

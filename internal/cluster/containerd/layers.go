@@ -38,7 +38,7 @@ func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []
 	d.layersMu.Lock()
 	defer d.layersMu.Unlock()
 
-	ctx, conn, err := d.dialAPI(ctx)
+	ctx, conn, err := d.dialNativeAPI(ctx)
 	if err != nil {
 		return err
 	}

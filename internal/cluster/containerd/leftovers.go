@@ -37,13 +37,13 @@ func glob(pattern ...string) []string {
 // bundleDirs returns containerd's bundle directories. There is one for each container that has a shim, named by the
 // container's ID.
 func (p paths) bundleDirs() []string {
-	return glob(p.state, "io.containerd.runtime.v2.task", "k8s.io", "*")
+	return glob(p.stateDir, "io.containerd.runtime.v2.task", "k8s.io", "*")
 }
 
 // killContainers kills the containers that runc still knows, and deletes their cgroups.
 func (p paths) killContainers(ctx context.Context) error {
 	var errs []error
-	for _, dir := range glob(p.runc, "k8s.io", "*") {
+	for _, dir := range glob(p.runcStateDir, "k8s.io", "*") {
 		root, id := filepath.Split(dir)
 		out, err := exec.CommandContext(ctx, "runc", "--root", root, "delete", "--force", id).CombinedOutput()
 		if err != nil {
@@ -67,8 +67,8 @@ func (p paths) killShims(ctx context.Context) error {
 	return nil
 }
 
-// removeSockets removes the sockets of this instance's shims from the directory that all containerd instances share.
-func (p paths) removeSockets() error {
+// removeShimSockets removes the sockets of this instance's shims from the directory that all containerd instances share.
+func (p paths) removeShimSockets() error {
 	for _, bundle := range p.bundleDirs() {
 		socket, err := shimSocket(bundle)
 		if err == nil {

@@ -46,8 +46,8 @@ func TestSocketsOfShimsAreRemoved(t *testing.T) {
 		"address": "unix://%s", "bootstrap.json": `{"version":3,"address":"unix://%s","protocol":"ttrpc"}`,
 	} {
 		dir := t.TempDir()
-		f := paths{state: filepath.Join(dir, "state")}
-		bundle := filepath.Join(f.state, "io.containerd.runtime.v2.task", "k8s.io", "id")
+		f := paths{stateDir: filepath.Join(dir, "state")}
+		bundle := filepath.Join(f.stateDir, "io.containerd.runtime.v2.task", "k8s.io", "id")
 		socket := filepath.Join(dir, "socket")
 		for path, content := range map[string]string{filepath.Join(bundle, file): fmt.Sprintf(content, socket), socket: ""} {
 			if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -57,7 +57,7 @@ func TestSocketsOfShimsAreRemoved(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := f.removeSockets(); err != nil {
+		if err := f.removeShimSockets(); err != nil {
 			t.Error(err)
 		}
 		if _, err := os.Stat(socket); !errors.Is(err, fs.ErrNotExist) {

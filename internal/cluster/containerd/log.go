@@ -3,4 +3,4 @@
 package containerd
 
 // LogFile returns the file that containerd appends its log to.
-func (c Config) LogFile() string { return c.filePaths().log }
+func (c Config) LogFile() string { return c.filePaths().logFile }

@@ -10,7 +10,7 @@ import (
 
 // PodDirs returns the directories that containerd writes to for every pod.
 func (d *Daemon) PodDirs() []string {
-	return []string{d.paths.root, d.paths.state, d.paths.runc, cniResultsDir}
+	return []string{d.paths.rootDir, d.paths.stateDir, d.paths.runcStateDir, cniResultsDir}
 }
 
 // PodBinaries returns the binaries that containerd runs for every pod.

@@ -20,13 +20,13 @@ import (
 // containerd records a layer as unpacked while its files are still only in the page cache, and never verifies them.
 // This file therefore syncs and labels the layers after each pull, and checks all unlabeled layers at startup.
 
-// syncedImages is an ImageService that syncs each pulled image to disk, so that it survives a power loss.
-type syncedImages struct {
+// syncingImageService is an ImageService that syncs each pulled image to disk, so that it survives a power loss.
+type syncingImageService struct {
 	ImageService
 	daemon *Daemon
 }
 
-func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth *cri.AuthConfig,
+func (s syncingImageService) PullImage(ctx context.Context, image *cri.ImageSpec, auth *cri.AuthConfig,
 	sandbox *cri.PodSandboxConfig) (string, error) {
 	ref, err := s.ImageService.PullImage(ctx, image, auth, sandbox)
 	if err != nil {
@@ -41,8 +41,8 @@ func (s syncedImages) PullImage(ctx context.Context, image *cri.ImageSpec, auth 
 // syncNewLayers syncs new layers to disk. It sets syncedLabel on them only if the last RemoveCorruptImages has
 // succeeded.
 func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
-	if !d.layersChecked { // an unlabeled layer may be an old, corrupt one
-		return atomicfile.SyncFilesystem(d.paths.root)
+	if !d.lastLayerCheckSucceeded { // an unlabeled layer may be an old, corrupt one
+		return atomicfile.SyncFilesystem(d.paths.rootDir)
 	}
 
 	unsynced := map[snapshot]layerStats{}
@@ -66,7 +66,7 @@ func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStat
 	if len(layers) == 0 {
 		return nil
 	}
-	if err := atomicfile.SyncFilesystem(d.paths.root); err != nil {
+	if err := atomicfile.SyncFilesystem(d.paths.rootDir); err != nil {
 		return err
 	}
 
@@ -100,7 +100,7 @@ func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found 
 		if found {
 			err = errors.Join(err, d.removeSnapshots(ctx, runtime, images, withDescendants(damaged, all)))
 		}
-		d.layersChecked = err == nil
+		d.lastLayerCheckSucceeded = err == nil
 		return err
 	})
 	if err != nil {

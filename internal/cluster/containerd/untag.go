@@ -12,7 +12,7 @@ import (
 // Untag removes one fully qualified reference from an image. It uses containerd's native API, because the CRI can only
 // remove all references at once. The CRI reflects the change slightly later.
 func (d *Daemon) Untag(ctx context.Context, ref string) error {
-	ctx, conn, err := d.dialAPI(ctx)
+	ctx, conn, err := d.dialNativeAPI(ctx)
 	if err != nil {
 		return fmt.Errorf("connect to containerd: %w", err)
 	}

@@ -171,7 +171,7 @@ func (s *Store) loadOCI(ctx context.Context, file string) (loaded []Image, err e
 		if ref == "" {
 			return loaded, ErrNoName
 		}
-		if err := s.checkComplete(desc); err != nil {
+		if err := s.checkBlobsPresent(desc); err != nil {
 			return loaded, fmt.Errorf("%s: %w", ref, err)
 		}
 
@@ -229,9 +229,9 @@ func (s *Store) importOCIBlobs(ctx context.Context, file string) (*v1.IndexManif
 	return index, nil
 }
 
-// checkComplete returns an error if a blob of an image is missing. An index needs only one complete image, because
+// checkBlobsPresent returns an error if a blob of an image is missing. An index needs only one complete image, because
 // archives often contain a multi-platform index but the image of only one platform.
-func (s *Store) checkComplete(desc v1.Descriptor) error {
+func (s *Store) checkBlobsPresent(desc v1.Descriptor) error {
 	// A blob with URLs is downloaded from there, and need not be in the archive.
 	if !s.blobs.hasBlob(desc.Digest) && len(desc.URLs) == 0 {
 		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", desc.Digest.Algorithm, desc.Digest.Hex)
@@ -253,7 +253,7 @@ func (s *Store) checkComplete(desc v1.Descriptor) error {
 	// An index is complete with its first complete image. An image is incomplete with its first missing part.
 	isIndex := desc.MediaType.IsIndex()
 	for _, part := range parts {
-		err = s.checkComplete(part)
+		err = s.checkBlobsPresent(part)
 		if isIndex && err == nil {
 			return nil
 		}

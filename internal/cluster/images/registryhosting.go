@@ -15,9 +15,9 @@ import (
 // These constants identify the ConfigMap through which development tools discover the registry (KEP-1755). Users create
 // the same ConfigMap for their own registries, so minato deletes it only if it has minato's managed-by label.
 const (
-	hostingConfigMapName = "local-registry-hosting"
-	managedByLabel       = "app.kubernetes.io/managed-by"
-	managerName          = "minato"
+	registryConfigMapName = "local-registry-hosting"
+	managedByLabel        = "app.kubernetes.io/managed-by"
+	managerName           = "minato"
 )
 
 // PublishRegistryHost advertises the registry's address to development tools in a ConfigMap. An empty host removes the
@@ -28,12 +28,12 @@ func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, infor
 
 	var err error
 	if host != "" {
-		configMap := applycorev1.ConfigMap(hostingConfigMapName, metav1.NamespacePublic).
+		configMap := applycorev1.ConfigMap(registryConfigMapName, metav1.NamespacePublic).
 			WithLabels(map[string]string{managedByLabel: managerName}).
 			WithData(map[string]string{"localRegistryHosting.v1": fmt.Sprintf("host: %q\n", host)})
 		_, err = configMaps.Apply(ctx, configMap, metav1.ApplyOptions{FieldManager: managerName, Force: true})
-	} else if ownsHostingConfigMap(ctx, informer) {
-		err = configMaps.Delete(ctx, hostingConfigMapName, metav1.DeleteOptions{})
+	} else if ownsRegistryConfigMap(ctx, informer) {
+		err = configMaps.Delete(ctx, registryConfigMapName, metav1.DeleteOptions{})
 	}
 
 	if err != nil && !apierrors.IsNotFound(err) {
@@ -42,12 +42,12 @@ func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, infor
 	return nil
 }
 
-// ownsHostingConfigMap waits for the informer to sync, and reports whether the registry ConfigMap exists and is managed
+// ownsRegistryConfigMap waits for the informer to sync, and reports whether the registry ConfigMap exists and is managed
 // by minato.
-func ownsHostingConfigMap(ctx context.Context, informer coreinformers.ConfigMapInformer) bool {
+func ownsRegistryConfigMap(ctx context.Context, informer coreinformers.ConfigMapInformer) bool {
 	if !cache.WaitForCacheSync(ctx.Done(), informer.Informer().HasSynced) {
 		return false
 	}
-	configMap, err := informer.Lister().ConfigMaps(metav1.NamespacePublic).Get(hostingConfigMapName)
+	configMap, err := informer.Lister().ConfigMaps(metav1.NamespacePublic).Get(registryConfigMapName)
 	return err == nil && configMap.Labels[managedByLabel] == managerName
 }

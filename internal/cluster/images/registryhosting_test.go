@@ -11,7 +11,7 @@ import (
 
 func TestOnlyTheAddressOfTheOwnRegistryIsWithdrawn(t *testing.T) {
 	users := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespacePublic,
-		Name: hostingConfigMapName}}
+		Name: registryConfigMapName}}
 	for name, tt := range map[string]struct {
 		before  []*corev1.ConfigMap
 		hosts   []string // of one start after the other

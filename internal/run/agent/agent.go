@@ -90,32 +90,32 @@ type Config struct {
 	// kube-proxy's configuration does not override them.
 	LocalhostExplicit, MetricsAddrExplicit bool
 
-	kubeProxy kubeProxyConfig
-	readOnly  bool // StateDir is not writable
-	restarted bool // a previous run ended with a restartError
-	control   *podcontrol.Server
+	kubeProxy          kubeProxyConfig
+	isStateDirReadOnly bool // StateDir is not writable
+	hasRestarted       bool // a previous run ended with a restartError
+	controlServer      *podcontrol.Server
 }
 
 // agent holds the components of one run of the Service layer. Its fields are listed in the order of initialization.
 type agent struct {
 	Config
-	builder *source.Builder
-	board   *status.Board
-	sockets *handover.Set
-	limits  *connlimit.Limits // limits the connections accepted on sockets
+	snapshotBuilder *source.Builder
+	statusBoard     *status.Board
+	sockets         *handover.Set
+	connLimits      *connlimit.Limits // limits the connections accepted on sockets
 	*lifecycle.Process
 
-	servers            kube.APIServers
-	saved              savedState
-	initialSync        syncState
-	ranges             serviceRanges
+	apiServers         kube.APIServers
+	savedState         savedState
+	initialSync        initialSyncState
+	serviceRanges      serviceRanges
 	nodeWatch          *nodeWatchScope
 	api                statuswriter.API
-	warnings           *statuswriter.EventRecorder // records this node's Events
+	eventRecorder      *statuswriter.EventRecorder // records this node's Events
 	dns                *node.DNS                   // nil if the dns component is disabled
 	heartbeat          *heartbeat.Heartbeat        // nil without a key
 	heartbeatSource    apply.Source                // provides snapshots that include heartbeat state
-	services           *node.Node
+	serviceLayer       *node.Node
 	isLeader           atomic.Bool
 	ingressPorts       atomic.Pointer[route.Ports] // as last seen by onIngressPortsChange
 	targetPortsChanged wake.Signal                 // the HTTP proxy has opened or closed a port
@@ -128,15 +128,15 @@ func (a *agent) start() (err error) {
 	}
 
 	// Set up the API client. No Service or Service range may capture the address of a server that it connects to.
-	a.servers.Log = a.Log
-	a.servers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
-	a.servers.OnConnect = func(addr netip.AddrPort) {
-		a.builder.Update(func(b *source.Batch) { b.ReserveAPIAddr(addr) })
+	a.apiServers.Log = a.Log
+	a.apiServers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
+	a.apiServers.OnConnect = func(addr netip.AddrPort) {
+		a.snapshotBuilder.Update(func(b *source.Batch) { b.ReserveAPIAddr(addr) })
 		a.unblockAPIServer(addr.Addr().Unmap())
 	}
 
 	a.loadSavedState()
-	client, err := a.servers.NewClient(a.Kubeconfig)
+	client, err := a.apiServers.NewClient(a.Kubeconfig)
 	if err != nil {
 		return err
 	}
@@ -148,11 +148,11 @@ func (a *agent) start() (err error) {
 
 	events, stop := statuswriter.StartEventRecorder(client)
 	a.OnClose(stop)
-	a.api = statuswriter.API{Client: client, Source: a.builder, Board: a.board, Log: a.Log, Events: events}
-	a.warnings = statuswriter.NewEventRecorder(a.api, 0)
-	a.Run("events", a.warnings.RunForNode)
+	a.api = statuswriter.API{Client: client, Source: a.snapshotBuilder, Board: a.statusBoard, Log: a.Log, Events: events}
+	a.eventRecorder = statuswriter.NewEventRecorder(a.api, 0)
+	a.Run("events", a.eventRecorder.RunForNode)
 
-	a.builder.Update(func(b *source.Batch) {
+	a.snapshotBuilder.Update(func(b *source.Batch) {
 		b.Restrictions.IngressPolicy = a.IngressPolicy
 		b.Restrictions.TrustsProxies = a.Ingress.TrustsProxies()
 		b.Restrictions.ProxyProtocol = len(a.Ingress.ProxyProtocol) > 0
@@ -162,7 +162,7 @@ func (a *agent) start() (err error) {
 	})
 
 	if a.Components.DNS {
-		a.builder.Update(a.reserveDNSPort)
+		a.snapshotBuilder.Update(a.reserveDNSPort)
 	}
 
 	components := a.Components
@@ -170,13 +170,13 @@ func (a *agent) start() (err error) {
 	// need the addresses at startup, and need to watch all Nodes.
 	needsAddrs := components != Components{Proxy: true} || heartbeatKey != nil
 	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
-	if err := a.startServiceRanges(); err != nil {
+	if err := a.startServiceRangeWatch(); err != nil {
 		return err
 	}
 
 	a.applyKubeProxyDefaults()
 	if s := a.Proxy.Settings; s != nil {
-		a.builder.Update(func(b *source.Batch) {
+		a.snapshotBuilder.Update(func(b *source.Batch) {
 			b.Restrictions.ProxySettings = s
 			if s.RefuseExternalIPs != nil {
 				b.Restrictions.RefuseExternalIPs = *s.RefuseExternalIPs
@@ -192,14 +192,14 @@ func (a *agent) start() (err error) {
 
 		watchOpts := components.watchOptions()
 		watchOpts.Gateways = components.Ingress && a.EnableGatewayAPI
-		if a.nodeWatch.canWatchLocalOnly(ctx, a.ranges.fromFlag) {
+		if a.nodeWatch.canWatchLocalOnly(ctx, a.serviceRanges.flagRanges) {
 			watchOpts.LocalNode = a.NodeName
 			watchOpts.AllNodesNeeded = a.nodeWatch.allNodesNeeded
 		}
 
 		api := kube.APIAddrResolver{
 			Client:             client,
-			Builder:            a.builder,
+			Builder:            a.snapshotBuilder,
 			ExtraHosts:         a.APIServers,
 			Log:                a.Log,
 			FirstLookupTimeout: nodeLookupTimeout / 2,
@@ -208,18 +208,18 @@ func (a *agent) start() (err error) {
 	})
 
 	if !a.ComponentsExplicit {
-		a.Run("rights", func(ctx context.Context) error { return a.checkPermissions(ctx, components) })
+		a.Run("rights", func(ctx context.Context) error { return a.disableForbiddenComponents(ctx, components) })
 	}
 
 	// Take the node over. If another agent serves it, this blocks until the initial sync is complete.
 	a.watchInitialSync()
 	a.reportWaiting()
-	if err := a.acquireNode(); err != nil {
+	if err := a.takeOverNode(); err != nil {
 		return err
 	}
 	if components.Proxy {
 		a.saveKubeProxyConfig()
-		a.Run("leftovers", a.watchLeftovers)
+		a.Run("leftovers", a.watchKubeProxyLeftovers)
 	}
 
 	self := model.Node{Name: a.NodeName}
@@ -252,15 +252,15 @@ func (a *agent) start() (err error) {
 	if a.Components.LoadBalancer && len(self.Addrs) == 0 {
 		config.Node.Addrs = fallbackAddrs
 	}
-	if a.services, err = node.New(config); err != nil {
+	if a.serviceLayer, err = node.New(config); err != nil {
 		return err
 	}
 
-	a.OnClose(a.services.Close)
-	a.services.Start(a.Run, a.Serve)
+	a.OnClose(a.serviceLayer.Close)
+	a.serviceLayer.Start(a.Run, a.Serve)
 	a.reportServing()
 	a.Run("memory", func(ctx context.Context) error { return a.keepStateSaved(ctx, self) })
-	a.startLeader()
+	a.startLeaderElection()
 	return nil
 }
 
@@ -273,10 +273,10 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 	cfg := node.Config{
 		Node:                self,
 		Source:              snapshots,
-		Board:               a.board,
+		Board:               a.statusBoard,
 		Sockets:             a.sockets,
 		Log:                 a.Log,
-		Collectors:          []prometheus.Collector{a.limits, a.control.Metrics(a.MetalLBMetrics)},
+		Collectors:          []prometheus.Collector{a.connLimits, a.controlServer.Metrics(a.MetalLBMetrics)},
 		MetricsAddrs:        []netip.Addr{a.MetricsAddr},
 		RecordWarning:       a.recordWarning,
 		DNS:                 a.dns,
@@ -297,8 +297,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 		cfg.LoadBalancer = &node.LoadBalancerConfig{
 			WarnOffSubnet:     true,
 			ForwardsAfterExit: true,
-			OnSessionChange:   a.warnings.RecordBGPSession,
-			AwaitTurn:         a.acquireBGPReset,
+			OnSessionChange:   a.eventRecorder.RecordBGPSession,
+			AwaitTurn:         a.acquireBGPResetLock,
 		}
 		if a.heartbeat != nil {
 			cfg.LoadBalancer.SetSupportsDSR = a.heartbeat.SetSupportsDSR
@@ -315,8 +315,8 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 			OnListenChange:         a.onIngressPortsChange,
 			DefaultCertificateFile: a.stateFile("ingress-default.pem"),
 			ClusterDomain:          a.DNS.Domain,
-			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.limits.Budget.SpareFiles}, cfg.Log),
-			Budget:                 a.limits.Budget,
+			Spool:                  spool.New(a.StateDir, spool.Limits{Files: a.connLimits.Budget.SpareFiles}, cfg.Log),
+			Budget:                 a.connLimits.Budget,
 			OnFailure:              a.api.RecordRequestFailure,
 		}
 	}
@@ -324,14 +324,14 @@ func (a *agent) nodeConfig(self model.Node, snapshots apply.Source) node.Config 
 }
 
 func (a *agent) recordWarning(service model.ServiceName, reason, text string) {
-	a.warnings.Warn(a.NodeName, service, reason, text)
+	a.eventRecorder.Warn(a.NodeName, service, reason, text)
 }
 
 // onIngressPortsChange runs when the HTTP proxy opens or closes a port. It warns if another process holds port 80 or
 // 443.
 func (a *agent) onIngressPortsChange() {
 	a.targetPortsChanged.Notify()
-	ports, known := a.services.IngressPorts()
+	ports, known := a.serviceLayer.IngressPorts()
 	if !known {
 		return
 	}
@@ -355,10 +355,10 @@ func (a *agent) awaitFirstApply(restoreGC func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
 
-	_ = a.board.Wait(ctx, status.NodeAttempted(a.NodeName))
+	_ = a.statusBoard.Wait(ctx, status.NodeAttempted(a.NodeName))
 	restoreGC()
 
-	for ctx.Err() == nil && !a.services.IngressPortsKnown() {
+	for ctx.Err() == nil && !a.serviceLayer.IngressPortsKnown() {
 		select {
 		case <-ctx.Done():
 		case <-time.After(10 * time.Millisecond):
@@ -371,13 +371,13 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	sockets := handover.New()
 	a := &agent{
 		Config:             cfg,
-		builder:            source.NewBuilder(),
-		board:              new(status.Board),
+		snapshotBuilder:    source.NewBuilder(),
+		statusBoard:        new(status.Board),
 		sockets:            sockets,
-		limits:             connlimit.New(cfg.Log, node.BaseMemory),
+		connLimits:         connlimit.New(cfg.Log, node.BaseMemory),
 		targetPortsChanged: wake.New(),
 	}
-	sockets.WrapListeners(a.limits.Listener)
+	sockets.WrapListeners(a.connLimits.Listener)
 	a.Process = lifecycle.New(ctx, sockets, cfg.Log)
 
 	// Collect garbage more often during startup, when memory use peaks. start can block indefinitely while another agent
@@ -409,7 +409,7 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 		return a.serveStartupProbe(ctx)
 	})
 
-	err = a.Wait(cfg.handoverSocket(), a.services.WaitForRelease)
+	err = a.Wait(cfg.handoverSocket(), a.serviceLayer.WaitForRelease)
 	return sockets.HasSuccessor(), err
 }
 

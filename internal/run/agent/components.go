@@ -31,8 +31,8 @@ type component struct {
 	enabled *bool
 }
 
-// fields lists the components in the order that String writes.
-func (c *Components) fields() []component {
+// namedFields lists the components in the order that String writes.
+func (c *Components) namedFields() []component {
 	return []component{
 		{name: "proxy", enabled: &c.Proxy},
 		{name: "dns", enabled: &c.DNS},
@@ -45,7 +45,7 @@ func (c *Components) fields() []component {
 func (c *Components) Set(list string) error {
 	*c = Components{}
 	var known []string
-	fields := c.fields()
+	fields := c.namedFields()
 	for _, field := range fields {
 		known = append(known, field.name)
 	}
@@ -63,7 +63,7 @@ func (c *Components) Set(list string) error {
 func (c Components) String() string { return strings.Join(c.enabledNames(), ",") }
 
 func (c Components) enabledNames() (names []string) {
-	for _, n := range c.fields() {
+	for _, n := range c.namedFields() {
 		if *n.enabled {
 			names = append(names, n.name)
 		}

@@ -33,9 +33,9 @@ const nodeLookupTimeout = 2 * time.Second
 func (a *agent) lookupLocalNode() (model.Node, error) {
 	self := model.Node{Name: a.NodeName}
 	// Before the initial sync, use the previous agent's addresses instead of waiting for the API server.
-	if !a.builder.Current().Complete && a.hasUsableSavedAddrs() {
-		self.Addrs = a.saved.Addrs
-		self.PodCIDRs = a.saved.PodCIDRs
+	if !a.snapshotBuilder.Current().Complete && a.hasUsableSavedAddrs() {
+		self.Addrs = a.savedState.Addrs
+		self.PodCIDRs = a.savedState.PodCIDRs
 		return self, nil
 	}
 
@@ -43,7 +43,7 @@ func (a *agent) lookupLocalNode() (model.Node, error) {
 	defer cancel()
 
 	a.awaitClusterSynced(ctx)
-	s := a.builder.Current()
+	s := a.snapshotBuilder.Current()
 	n := s.NodeByName(a.NodeName)
 	// The initial sync of a large cluster takes longer, so read the Node directly.
 	if !s.Complete {
@@ -53,7 +53,7 @@ func (a *agent) lookupLocalNode() (model.Node, error) {
 	}
 
 	if n != nil {
-		self.Addrs = usableAddrs(n.Addrs)
+		self.Addrs = locallyAssignedAddrs(n.Addrs)
 		self.PodCIDRs = n.PodCIDRs
 	}
 	return self, context.Cause(a.Context())
@@ -62,12 +62,12 @@ func (a *agent) lookupLocalNode() (model.Node, error) {
 // hasUsableSavedAddrs reports whether the machine still has all the addresses that the previous agent saved. They may
 // have changed while no agent was running.
 func (a *agent) hasUsableSavedAddrs() bool {
-	return len(a.saved.Addrs) > 0 && slices.Equal(usableAddrs(a.saved.Addrs), a.saved.Addrs)
+	return len(a.savedState.Addrs) > 0 && slices.Equal(locallyAssignedAddrs(a.savedState.Addrs), a.savedState.Addrs)
 }
 
-// usableAddrs returns the Node addresses that are assigned to this machine. It returns nil if the first address is
+// locallyAssignedAddrs returns the Node addresses that are assigned to this machine. It returns nil if the first address is
 // missing, because other agents identify the node by it.
-func usableAddrs(addrs []netip.Addr) []netip.Addr {
+func locallyAssignedAddrs(addrs []netip.Addr) []netip.Addr {
 	hostAddrs, _ := netns.HostAddrs()
 	if len(addrs) == 0 || !slices.Contains(hostAddrs, addrs[0]) {
 		return nil
@@ -79,7 +79,7 @@ func usableAddrs(addrs []netip.Addr) []netip.Addr {
 // addresses. The load balancer must still run then, because the other agents expect this one to announce its share of
 // the load balancer IPs.
 func fallbackNodeAddrs() []netip.Addr {
-	return slices.DeleteFunc(networkAddrs(), netip.Addr.IsLoopback)
+	return slices.DeleteFunc(hostSubnetAddrs(), netip.Addr.IsLoopback)
 }
 
 // watchNodeAddrs warns if the local Node does not exist or its addresses are not assigned to this machine. If
@@ -90,17 +90,17 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse 
 			"node", a.NodeName)
 	}
 
-	changed, cancel := a.builder.Subscribe()
+	changed, cancel := a.snapshotBuilder.Subscribe()
 	defer cancel()
 
 	var lastProblem string
 	for {
-		snapshot := a.builder.Current()
+		snapshot := a.snapshotBuilder.Current()
 		problem := "the cluster has no Node of this name with an address; check --node-name"
 		nextSnapshot := changed
 		var recheck <-chan time.Time
 		if n := snapshot.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
-			usable := usableAddrs(n.Addrs)
+			usable := locallyAssignedAddrs(n.Addrs)
 			if needsAddrs && len(usable) > len(addrsInUse) {
 				return restartError{}
 			}
@@ -129,9 +129,9 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse 
 	}
 }
 
-// checkPermissions restarts the agent without the components whose objects it is not allowed to read. As a result,
+// disableForbiddenComponents restarts the agent without the components whose objects it is not allowed to read. As a result,
 // kube-proxy's RBAC permissions are enough unless the administrator explicitly enables more components.
-func (a *agent) checkPermissions(ctx context.Context, enabled Components) error {
+func (a *agent) disableForbiddenComponents(ctx context.Context, enabled Components) error {
 	poolNamespace := a.LoadBalancerDefaults.Namespace()
 	kinds, err := kube.AllowedKinds(ctx, a.api.Client, poolNamespace)
 	for err != nil { // the client logs the error
@@ -182,7 +182,7 @@ func (c Config) checkStateDir() error {
 // is missing or empty.
 func (c Config) stateFile(name string) string {
 	path := filepath.Join(c.StateDir, name)
-	if file, err := os.Stat(path); c.readOnly && (err != nil || file.Size() == 0) {
+	if file, err := os.Stat(path); c.isStateDirReadOnly && (err != nil || file.Size() == 0) {
 		return ""
 	}
 	return path

@@ -47,12 +47,12 @@ func (c Config) HeartbeatKey() ([]byte, error) {
 // have an address.
 func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	if key == nil {
-		return a.builder
+		return a.snapshotBuilder
 	}
 
-	view := source.NewNodeView(a.builder, self.Name)
+	view := source.NewNodeView(a.snapshotBuilder, self.Name)
 	isNodeReady := func(name string) bool {
-		n := a.builder.Current().NodeByName(name)
+		n := a.snapshotBuilder.Current().NodeByName(name)
 		return n != nil && n.Ready
 	}
 	publisherCfg := deadnodes.Config{Client: a.api.Client, Namespace: a.AgentNamespace, Log: a.Log}
@@ -61,7 +61,7 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 	a.heartbeat = heartbeat.New(heartbeat.Config{
 		Self:    heartbeat.Member{Name: self.Name, Addr: self.Addrs[0]},
 		Key:     key,
-		Members: a.newMemberLister(),
+		Members: a.newHeartbeatMemberLister(),
 		OnChange: func(m heartbeat.Membership) {
 			view.SetPeers(m.Peers)
 			publisher.SetMembership(m)
@@ -94,9 +94,9 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 
 // awaitClusterSynced blocks until the first complete snapshot is available or ctx is done.
 func (a *agent) awaitClusterSynced(ctx context.Context) {
-	changed, cancel := a.builder.Subscribe()
+	changed, cancel := a.snapshotBuilder.Subscribe()
 	defer cancel()
-	for !a.builder.Current().Complete {
+	for !a.snapshotBuilder.Current().Complete {
 		select {
 		case <-ctx.Done():
 			return
@@ -105,9 +105,9 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 	}
 }
 
-// newMemberLister returns a function that lists the heartbeat members. The list is nil if the cluster has more than
+// newHeartbeatMemberLister returns a function that lists the heartbeat members. The list is nil if the cluster has more than
 // model.MaxHeartbeatNodes nodes. The function runs for every heartbeat, so it caches the list per snapshot.
-func (a *agent) newMemberLister() func() []heartbeat.Member {
+func (a *agent) newHeartbeatMemberLister() func() []heartbeat.Member {
 	type cachedList struct {
 		snapshot *model.Snapshot
 		members  []heartbeat.Member
@@ -115,7 +115,7 @@ func (a *agent) newMemberLister() func() []heartbeat.Member {
 
 	var cache atomic.Pointer[cachedList]
 	return func() []heartbeat.Member {
-		snapshot := a.builder.Current()
+		snapshot := a.snapshotBuilder.Current()
 		if cached := cache.Load(); cached != nil && cached.snapshot == snapshot {
 			return cached.members
 		}

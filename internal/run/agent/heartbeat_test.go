@@ -13,7 +13,7 @@ import (
 
 func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeats(t *testing.T) {
 	a := newAgent(t, "172.30.0.11", netip.MustParseAddrPort("172.30.0.10:6443"))
-	members := a.newMemberLister()
+	members := a.newHeartbeatMemberLister()
 	if all := members(); len(all) != 1 || all[0].Name != "node1" || !all[0].KnownDown {
 		t.Errorf("the only node, which is not Ready: %+v", all)
 	}
@@ -22,7 +22,7 @@ func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeats(t *testing.T) {
 		for i := range count {
 			nodes = append(nodes, &model.Node{Name: fmt.Sprint("node", i), Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.1")}})
 		}
-		a.builder.Update(func(b *source.Batch) { b.Nodes.Replace(nodes) })
+		a.snapshotBuilder.Update(func(b *source.Batch) { b.Nodes.Replace(nodes) })
 		if all := members(); len(all) != count%101 {
 			t.Errorf("%d of %d nodes have heartbeats", len(all), count)
 		}
@@ -32,7 +32,7 @@ func TestOnlyClustersOfUpToAHundredNodesHaveHeartbeats(t *testing.T) {
 func TestAKeyThatIsTooShortIsRefused(t *testing.T) {
 	a := newAgent(t, "172.30.0.11", netip.MustParseAddrPort("172.30.0.10:6443"))
 	a.Components, a.HeartbeatKeyFile = AllComponents, filepath.Join(t.TempDir(), "key")
-	if key, err := a.HeartbeatKey(); err != nil || a.startHeartbeats(model.Node{}, key) != a.builder {
+	if key, err := a.HeartbeatKey(); err != nil || a.startHeartbeats(model.Node{}, key) != a.snapshotBuilder {
 		t.Errorf("without a key: %v", err)
 	}
 	if err := os.WriteFile(a.HeartbeatKeyFile, []byte("short"), 0o600); err != nil {

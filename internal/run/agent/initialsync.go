@@ -11,25 +11,25 @@ import (
 	"minato/internal/source/kube"
 )
 
-// syncState tracks whether the agent has read all the objects that its components need. Only then may it take over from
+// initialSyncState tracks whether the agent has read all the objects that its components need. Only then may it take over from
 // another agent, send heartbeats and pass its probes.
 //
 // Once complete, the sync stays complete even if the API server fails, because the last known state still applies.
 // Otherwise all agents in the cluster would fail at once.
-type syncState struct {
-	builder       *source.Builder
-	apiErrors     *kube.APIErrors
-	components    Components
-	nodeName      string
-	startedAt     time.Time // when the agent started to sync
-	hasSavedState bool      // an earlier agent on this node has reached the API
+type initialSyncState struct {
+	snapshotBuilder *source.Builder
+	apiErrors       *kube.APIErrors
+	components      Components
+	nodeName        string
+	startedAt       time.Time // when the agent started to sync
+	hasSavedState   bool      // an earlier agent on this node has reached the API
 
-	complete          atomic.Bool
-	otherAgentServing atomic.Bool // another agent serves the node
+	complete            atomic.Bool
+	isOtherAgentServing atomic.Bool // another agent serves the node
 }
 
 // checkComplete returns nil if the initial sync is complete, or else an error that explains what is missing and why.
-func (s *syncState) checkComplete() error {
+func (s *initialSyncState) checkComplete() error {
 	if s.complete.Load() {
 		return nil
 	}
@@ -47,8 +47,8 @@ func (s *syncState) checkComplete() error {
 }
 
 // describeMissing describes the first unmet requirement of the initial sync, or returns "" if there is none.
-func (s *syncState) describeMissing() string {
-	snapshot := s.builder.Current()
+func (s *initialSyncState) describeMissing() string {
+	snapshot := s.snapshotBuilder.Current()
 	c := s.components
 	switch {
 	case !snapshot.Complete:
@@ -68,8 +68,8 @@ func (s *syncState) describeMissing() string {
 }
 
 // awaitComplete blocks until the initial sync is complete or ctx is done.
-func (s *syncState) awaitComplete(ctx context.Context) {
-	changed, cancel := s.builder.Subscribe()
+func (s *initialSyncState) awaitComplete(ctx context.Context) {
+	changed, cancel := s.snapshotBuilder.Subscribe()
 	defer cancel()
 	for ctx.Err() == nil && s.checkComplete() != nil {
 		select {
@@ -85,12 +85,12 @@ func (s *syncState) awaitComplete(ctx context.Context) {
 // logs that.
 func (a *agent) watchInitialSync() {
 	s := &a.initialSync
-	s.builder = a.builder
-	s.apiErrors = &a.servers.Errors
+	s.snapshotBuilder = a.snapshotBuilder
+	s.apiErrors = &a.apiServers.Errors
 	s.components = a.Components
 	s.nodeName = a.NodeName
 	s.startedAt = time.Now()
-	s.hasSavedState = len(a.saved.Addrs) > 0
+	s.hasSavedState = len(a.savedState.Addrs) > 0
 
 	a.Run("state", func(ctx context.Context) error {
 		for wait := nodeLookupTimeout; ; wait = min(2*wait, time.Minute) {
@@ -103,7 +103,7 @@ func (a *agent) watchInitialSync() {
 			case err == nil || ctx.Err() != nil: // done, but returning early would stop the agent
 				<-ctx.Done()
 				return nil
-			case s.otherAgentServing.Load() && s.isStuck(wait):
+			case s.isOtherAgentServing.Load() && s.isStuck(wait):
 				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the new agent does not replace the running one: "+err.Error())
 			case s.apiErrors.Err() != nil: // the API server rejects requests
 				a.api.RecordNodeWarning(s.nodeName, "AgentNotReady", "the agent is not ready: "+err.Error())
@@ -117,6 +117,6 @@ func (a *agent) watchInitialSync() {
 
 // isStuck reports whether an incomplete sync is stuck rather than slow: the API server rejects requests, something is
 // still missing from a complete snapshot, or the last wait has reached its maximum of a minute.
-func (s *syncState) isStuck(waited time.Duration) bool {
-	return s.apiErrors.Err() != nil || s.builder.Current().Complete || waited == time.Minute
+func (s *initialSyncState) isStuck(waited time.Duration) bool {
+	return s.apiErrors.Err() != nil || s.snapshotBuilder.Current().Complete || waited == time.Minute
 }

@@ -19,8 +19,8 @@ import (
 
 // kubeProxyConfig holds kube-proxy's configuration, which provides defaults for the agent's flags.
 type kubeProxyConfig struct {
-	text      string // empty if there is no configuration
-	confirmed bool   // the API server has answered; otherwise text is the previous agent's copy
+	text        string // empty if there is no configuration
+	isConfirmed bool   // the API server has answered; otherwise text is the previous agent's copy
 }
 
 func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, "kube-proxy.yaml") }
@@ -29,15 +29,15 @@ func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, 
 // confirmKubeProxyConfig handles a later answer.
 func (a *agent) applyKubeProxyDefaults() {
 	if !a.Components.Proxy {
-		a.kubeProxy.confirmed = true // without the proxy, confirmKubeProxyConfig has nothing to wait for
+		a.kubeProxy.isConfirmed = true // without the proxy, confirmKubeProxyConfig has nothing to wait for
 		return
 	}
 
 	// Start from the previous agent's copy, and replace it if the API server answers in time. After a restart in the same
 	// process, the configuration may be confirmed already.
-	if !a.kubeProxy.confirmed {
+	if !a.kubeProxy.isConfirmed {
 		text, err := os.ReadFile(a.kubeProxyConfigFile())
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && !a.readOnly {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !a.isStateDirReadOnly {
 			a.Log.Warn("cannot read the last agent's copy of kube-proxy's configuration", "error", err)
 		}
 		a.kubeProxy.text = string(text)
@@ -86,7 +86,7 @@ func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 // current configuration as confirmed. After any other error, it returns the current one as it is, so that the caller
 // can retry.
 func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
-	unchanged := kubeProxyConfig{text: a.kubeProxy.text, confirmed: true}
+	unchanged := kubeProxyConfig{text: a.kubeProxy.text, isConfirmed: true}
 	text, err := a.readKubeProxyConfig(ctx)
 	switch {
 	case errors.Is(err, kube.ErrKubeProxyConfigUnreadable):
@@ -109,7 +109,7 @@ func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
 		a.api.RecordNodeWarning(a.NodeName, "KubeProxySettingIgnored",
 			"minato does not follow these settings of kube-proxy: "+strings.Join(c.Ignored, "; "))
 	}
-	return kubeProxyConfig{text: text, confirmed: true}
+	return kubeProxyConfig{text: text, isConfirmed: true}
 }
 
 // confirmKubeProxyConfig waits for the API server to answer, and restarts the agent if kube-proxy's configuration
@@ -117,7 +117,7 @@ func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
 // settings.
 func (a *agent) confirmKubeProxyConfig(ctx context.Context) error {
 	latest := a.kubeProxy
-	for wait := pollInterval; !latest.confirmed; wait = min(2*wait, 5*time.Second) {
+	for wait := pollInterval; !latest.isConfirmed; wait = min(2*wait, 5*time.Second) {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -135,7 +135,7 @@ func (a *agent) confirmKubeProxyConfig(ctx context.Context) error {
 // saveKubeProxyConfig writes the configuration to disk, because the ConfigMap is usually deleted with kube-proxy.
 func (a *agent) saveKubeProxyConfig() {
 	old, _ := os.ReadFile(a.kubeProxyConfigFile())
-	if a.readOnly || a.kubeProxy.text == "" || string(old) == a.kubeProxy.text {
+	if a.isStateDirReadOnly || a.kubeProxy.text == "" || string(old) == a.kubeProxy.text {
 		return
 	}
 	if err := atomicfile.Write(a.kubeProxyConfigFile(), []byte(a.kubeProxy.text)); err != nil {
@@ -143,9 +143,9 @@ func (a *agent) saveKubeProxyConfig() {
 	}
 }
 
-// watchLeftovers warns if kube-proxy has stopped but left its rules behind. Those rules keep sending connections to
+// watchKubeProxyLeftovers warns if kube-proxy has stopped but left its rules behind. Those rules keep sending connections to
 // endpoints that may be long gone.
-func (a *agent) watchLeftovers(ctx context.Context) error {
+func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 	const (
 		shortInterval = 5 * time.Second // longer than a restart of kube-proxy
 		longInterval  = time.Minute

@@ -10,8 +10,8 @@ import (
 	"minato/internal/statuswriter/leader"
 )
 
-// startLeader joins the leader election if an enabled component has cluster-wide work and no controller does that work.
-func (a *agent) startLeader() {
+// startLeaderElection joins the leader election if an enabled component has cluster-wide work and no controller does that work.
+func (a *agent) startLeaderElection() {
 	hasLeaderWork := a.Components.DNS || a.Components.LoadBalancer || a.Components.Ingress
 	if a.ControllerDir != "" || !hasLeaderWork {
 		return
@@ -21,15 +21,15 @@ func (a *agent) startLeader() {
 		Client:         a.api.Client,
 		Lease:          allocator.LeaseName(),
 		Identity:       a.NodeName,
-		CandidateCount: a.candidateCount,
+		CandidateCount: a.leaderCandidateCount,
 	}
 	a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.runAsLeader) })
 }
 
-// candidateCount estimates the number of candidates in the leader election, or returns 0 if this agent is not one. An
+// leaderCandidateCount estimates the number of candidates in the leader election, or returns 0 if this agent is not one. An
 // agent that has not synced is no candidate: it could do no work, and does not know the cluster's size.
-func (a *agent) candidateCount() int {
-	s := a.builder.Current()
+func (a *agent) leaderCandidateCount() int {
+	s := a.snapshotBuilder.Current()
 	if !s.Complete || !s.IsLeaderCandidate(a.NodeName) {
 		return 0
 	}
@@ -46,10 +46,10 @@ func countNodes(s *model.Snapshot) (n int) {
 	return n
 }
 
-// acquireBGPReset takes a cluster-wide lock, so that agents reset their BGP sessions one at a time. The returned
+// acquireBGPResetLock takes a cluster-wide lock, so that agents reset their BGP sessions one at a time. The returned
 // function releases the lock.
-func (a *agent) acquireBGPReset(ctx context.Context) (done func()) {
-	nodes := countNodes(a.builder.Current())
+func (a *agent) acquireBGPResetLock(ctx context.Context) (done func()) {
+	nodes := countNodes(a.snapshotBuilder.Current())
 	done, err := leader.Election{
 		Client:         a.api.Client,
 		Identity:       a.NodeName,
@@ -69,7 +69,7 @@ func (a *agent) runAsLeader(ctx context.Context) {
 	a.isLeader.Store(true)
 	defer a.isLeader.Store(false)
 
-	alloc := allocator.Allocator{API: a.api, Builder: a.builder, HeartbeatSource: a.heartbeatSource, NodeName: a.NodeName}
+	alloc := allocator.Allocator{API: a.api, Builder: a.snapshotBuilder, HeartbeatSource: a.heartbeatSource, NodeName: a.NodeName}
 	if a.Components.LoadBalancer {
 		alloc.Pools = &a.LoadBalancerDefaults
 	}
@@ -77,10 +77,10 @@ func (a *agent) runAsLeader(ctx context.Context) {
 	writers := alloc.Writers()
 	if a.Components.Ingress {
 		writers = append(writers,
-			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, ProxyPlan: a.services.RoutePlan}).Run)
+			statuswriter.NewIngressWriter(statuswriter.IngressConfig{API: a.api, ProxyPlan: a.serviceLayer.RoutePlan}).Run)
 	}
 	if a.Components.Ingress && a.EnableGatewayAPI {
-		writers = append(writers, a.writeGateways)
+		writers = append(writers, a.runGatewayStatusWriter)
 	}
 	if a.Components.DNS {
 		writers = append(writers, statuswriter.DNSConfigWriter{API: a.api, Check: a.dns.ValidateCorefile}.Run,
@@ -89,13 +89,13 @@ func (a *agent) runAsLeader(ctx context.Context) {
 	a.api.RunWriters(ctx, writers...)
 }
 
-func (a *agent) writeGateways(ctx context.Context) error {
+func (a *agent) runGatewayStatusWriter(ctx context.Context) error {
 	return gateway.New(gateway.Config{
 		API:                 a.api,
 		GatewayClass:        model.DefaultGatewayClass,
 		Changed:             a.targetPortsChanged,
 		ProxyService:        model.ServiceName{Namespace: a.AgentNamespace, Name: statuswriter.ProxyService.Name},
 		HasServiceProxy:     func(*model.Snapshot) bool { return a.Components.Proxy },
-		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return a.services.ServesTargetPort(port) },
+		ListensOnTargetPort: func(_ string, port uint16) (bool, bool) { return a.serviceLayer.ServesTargetPort(port) },
 	}).Run(ctx)
 }

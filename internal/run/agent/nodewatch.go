@@ -25,13 +25,13 @@ type nodeWatchScope struct {
 	api            statuswriter.API
 	allNodesNeeded chan struct{} // closed when the agent needs all Nodes
 
-	mu            sync.Mutex
-	localOnly     bool
-	checkedRanges []netip.Prefix // ranges already compared with all Nodes
+	mu                   sync.Mutex
+	watchesLocalNodeOnly bool
+	checkedRanges        []netip.Prefix // ranges already compared with all Nodes
 }
 
 func newNodeWatchScope(api statuswriter.API, localOnly bool) *nodeWatchScope {
-	return &nodeWatchScope{api: api, allNodesNeeded: make(chan struct{}), localOnly: localOnly}
+	return &nodeWatchScope{api: api, allNodesNeeded: make(chan struct{}), watchesLocalNodeOnly: localOnly}
 }
 
 // canWatchLocalOnly reports whether watching the local Node is still enough, given these Service ranges. It lists all
@@ -41,8 +41,8 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 	defer s.mu.Unlock()
 
 	isUnchecked := func(p netip.Prefix) bool { return !slices.Contains(s.checkedRanges, p) }
-	if !s.localOnly || !slices.ContainsFunc(ranges, isUnchecked) {
-		return s.localOnly
+	if !s.watchesLocalNodeOnly || !slices.ContainsFunc(ranges, isUnchecked) {
+		return s.watchesLocalNodeOnly
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, nodeListTimeout)
@@ -52,11 +52,11 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 	total, overlapping, err := kube.CountNodes(ctx, s.api.Client, func(n *model.Node) bool {
 		return rangesOverlapNode(ranges, n)
 	})
-	s.localOnly = err == nil && total > maxSmallClusterNodes && overlapping == 0
-	if !s.localOnly { // err is not logged, because the watch reports its own errors
+	s.watchesLocalNodeOnly = err == nil && total > maxSmallClusterNodes && overlapping == 0
+	if !s.watchesLocalNodeOnly { // err is not logged, because the watch reports its own errors
 		close(s.allNodesNeeded)
 	}
 
 	s.checkedRanges = append(s.checkedRanges, ranges...)
-	return s.localOnly
+	return s.watchesLocalNodeOnly
 }

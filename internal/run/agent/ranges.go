@@ -21,17 +21,17 @@ import (
 // The data plane drops new connections to unallocated addresses in a guarded range. A range is therefore refused for as
 // long as it contains a node, a pod or an API server. Services in a refused range still work.
 type serviceRanges struct {
-	fromFlag    []netip.Prefix
+	flagRanges  []netip.Prefix
 	writeRanges func([]netip.Prefix) error // passes the accepted ranges to the data plane
 	warn        func(text string)
 
-	mu            sync.Mutex
-	fromObjects   map[string][]netip.Prefix
-	dialedServers []netip.Addr
-	snapshot      *model.Snapshot // nil until the data plane gets its first snapshot
-	written       bool            // the last call of writeRanges succeeded
-	applied       []netip.Prefix
-	refused       map[netip.Prefix]bool
+	mu                  sync.Mutex
+	rangesByServiceCIDR map[string][]netip.Prefix
+	dialedAPIServers    []netip.Addr
+	snapshot            *model.Snapshot // nil until the data plane gets its first snapshot
+	lastWriteSucceeded  bool            // the last call of writeRanges succeeded
+	acceptedRanges      []netip.Prefix
+	refusedRanges       map[netip.Prefix]bool
 }
 
 // update calls change under the lock; change reports whether it modified the inputs. If it did, or if the last write
@@ -41,11 +41,11 @@ func (r *serviceRanges) update(change func() bool) {
 	defer r.mu.Unlock()
 
 	changed := change()
-	if (!changed && r.written) || r.snapshot == nil {
+	if (!changed && r.lastWriteSucceeded) || r.snapshot == nil {
 		return
 	}
 
-	hostAddrs := networkAddrs()
+	hostAddrs := hostSubnetAddrs()
 	refused := map[netip.Prefix]bool{}
 	var accepted []netip.Prefix
 	consider := func(origin string, ranges []netip.Prefix) {
@@ -55,7 +55,7 @@ func (r *serviceRanges) update(change func() bool) {
 				accepted = append(accepted, p)
 				continue
 			}
-			if !r.refused[p] && !refused[p] { // warn only when a range is first refused
+			if !r.refusedRanges[p] && !refused[p] { // warn only when a range is first refused
 				r.warn(fmt.Sprintf("the Service range %s of %s is refused, because it holds %s and would cut it off; "+
 					"correct the range", p, origin, conflict))
 			}
@@ -63,16 +63,16 @@ func (r *serviceRanges) update(change func() bool) {
 		}
 	}
 
-	consider("--service-cidr", r.fromFlag)
-	for _, name := range slices.Sorted(maps.Keys(r.fromObjects)) {
-		consider("ServiceCIDR "+name, r.fromObjects[name])
+	consider("--service-cidr", r.flagRanges)
+	for _, name := range slices.Sorted(maps.Keys(r.rangesByServiceCIDR)) {
+		consider("ServiceCIDR "+name, r.rangesByServiceCIDR[name])
 	}
 
-	r.refused = refused
-	if !r.written || !slices.Equal(accepted, r.applied) {
+	r.refusedRanges = refused
+	if !r.lastWriteSucceeded || !slices.Equal(accepted, r.acceptedRanges) {
 		err := r.writeRanges(accepted)
-		r.applied = accepted
-		r.written = err == nil // after an error, the next snapshot tries again
+		r.acceptedRanges = accepted
+		r.lastWriteSucceeded = err == nil // after an error, the next snapshot tries again
 	}
 }
 
@@ -80,7 +80,7 @@ func (r *serviceRanges) update(change func() bool) {
 // returns "" if there is none.
 func (r *serviceRanges) findConflict(p netip.Prefix, hostAddrs []netip.Addr) string {
 	// If the agent dials the API through its ClusterIP, that address is no conflict. Check the endpoints behind it.
-	servers := r.dialedServers
+	servers := r.dialedAPIServers
 	if api := r.snapshot.Service(model.APIService); api != nil {
 		servers = slices.DeleteFunc(slices.Clone(servers),
 			func(a netip.Addr) bool { return slices.Contains(api.ClusterIPs, a) })
@@ -126,7 +126,7 @@ func (r *serviceRanges) setSnapshot(s *model.Snapshot) {
 // overlapsNode reports whether any candidate range overlaps the addresses or pod CIDRs of n, which may be nil. Only a
 // change to such a node makes it necessary to check the whole cluster again.
 func (r *serviceRanges) overlapsNode(n *model.Node) bool {
-	return n != nil && (rangesOverlapNode(r.fromFlag, n) || rangesOverlapNode(flattenRanges(r.fromObjects), n))
+	return n != nil && (rangesOverlapNode(r.flagRanges, n) || rangesOverlapNode(flattenRanges(r.rangesByServiceCIDR), n))
 }
 
 func flattenRanges(objects map[string][]netip.Prefix) []netip.Prefix {
@@ -140,9 +140,9 @@ func rangesOverlapNode(ranges []netip.Prefix, n *model.Node) bool {
 	})
 }
 
-// networkAddrs returns the host's addresses, except link-local ones and those with a /32 or /128 prefix. kube-proxy's
+// hostSubnetAddrs returns the host's addresses, except link-local ones and those with a /32 or /128 prefix. kube-proxy's
 // IPVS mode and NodeLocal DNSCache assign ClusterIPs to an interface with such prefixes.
-func networkAddrs() (addrs []netip.Addr) {
+func hostSubnetAddrs() (addrs []netip.Addr) {
 	ifaceAddrs, _ := net.InterfaceAddrs()
 	for _, a := range ifaceAddrs {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && !p.IsSingleIP() && !p.Addr().IsLinkLocalUnicast() {
@@ -152,21 +152,21 @@ func networkAddrs() (addrs []netip.Addr) {
 	return addrs
 }
 
-// startServiceRanges starts watching the Service ranges. It first removes from the kernel any range of a previous agent
+// startServiceRangeWatch starts watching the Service ranges. It first removes from the kernel any range of a previous agent
 // that cuts off this node.
 //
 // It runs before the takeover, so that an agent without access to nftables fails before it replaces a working one.
-func (a *agent) startServiceRanges() error {
+func (a *agent) startServiceRangeWatch() error {
 	if !a.Components.Proxy {
 		return nil
 	}
 
-	r := &a.ranges
-	r.fromFlag = a.Proxy.ServiceCIDRs
-	r.writeRanges = func(ranges []netip.Prefix) error { return a.services.SetServiceCIDRs(ranges) }
+	r := &a.serviceRanges
+	r.flagRanges = a.Proxy.ServiceCIDRs
+	r.writeRanges = func(ranges []netip.Prefix) error { return a.serviceLayer.SetServiceCIDRs(ranges) }
 	r.warn = func(text string) { a.api.RecordNodeWarning(a.NodeName, "ServiceRangeRefused", text) }
 	a.Proxy.BeforeProgram = r.setSnapshot
-	if err := a.unblockAddrs(append(networkAddrs(), a.saved.Addrs...)...); err != nil {
+	if err := a.removeRangesContaining(append(hostSubnetAddrs(), a.savedState.Addrs...)...); err != nil {
 		return err
 	}
 
@@ -175,7 +175,7 @@ func (a *agent) startServiceRanges() error {
 			// The result is not needed: the call itself switches to watching all Nodes if the new ranges require it.
 			a.nodeWatch.canWatchLocalOnly(ctx, flattenRanges(objects))
 			r.update(func() bool {
-				r.fromObjects = objects
+				r.rangesByServiceCIDR = objects
 				return true
 			})
 		})
@@ -187,25 +187,25 @@ func (a *agent) startServiceRanges() error {
 // unblockAPIServer makes sure that no Service range blocks traffic to an API server. It is called for every connection,
 // because an old agent that is still running restores a removed range within a second.
 func (a *agent) unblockAPIServer(server netip.Addr) {
-	r := &a.ranges
+	r := &a.serviceRanges
 	// Do nothing without the proxy component, or during shutdown, when the next agent may own the data plane.
 	if r.writeRanges == nil || a.Context().Err() != nil {
 		return
 	}
 
 	r.update(func() bool {
-		known := slices.Contains(r.dialedServers, server)
+		known := slices.Contains(r.dialedAPIServers, server)
 		if !known {
-			r.dialedServers = append(r.dialedServers, server)
+			r.dialedAPIServers = append(r.dialedAPIServers, server)
 		}
 		return !known
 	})
 
-	_ = a.unblockAddrs(server) // if the server stays blocked, the client logs its own error
+	_ = a.removeRangesContaining(server) // if the server stays blocked, the client logs its own error
 }
 
-// unblockAddrs removes the Service ranges that contain any of addrs from the kernel.
-func (a *agent) unblockAddrs(addrs ...netip.Addr) error {
+// removeRangesContaining removes the Service ranges that contain any of addrs from the kernel.
+func (a *agent) removeRangesContaining(addrs ...netip.Addr) error {
 	unblocked, err := kernel.UnblockAddrs(netns.NS{}, addrs...)
 	if err == nil && len(unblocked) > 0 {
 		a.Log.Warn("removed the Service ranges of an earlier agent, because they cut off the node or the API",

@@ -27,13 +27,13 @@ const pollInterval = 200 * time.Millisecond
 func Run(ctx context.Context, cfg Config) error {
 	kube.SetClientLogger(cfg.Log)
 	if err := cfg.checkStateDir(); err != nil {
-		cfg.readOnly = true
+		cfg.isStateDirReadOnly = true
 		cfg.Log.Warn("cannot write to the state folder; this agent leaves nothing for the next one, and may be "+
 			"unable to hand over to it", "folder", cfg.StateDir, "error", err)
 	}
 
-	cfg.control = podcontrol.Start(cfg.Log)
-	defer cfg.control.Stop()
+	cfg.controlServer = podcontrol.Start(cfg.Log)
+	defer cfg.controlServer.Stop()
 
 	err := cfg.runOrStandBy(ctx)
 	if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.As(err, new(restartError))) {
@@ -50,7 +50,7 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 		c.kubeProxy = kubeProxyConfig{} // the next run reads it again, unless the restart provides it
 		var restart restartError
 		if errors.As(err, &restart) && ctx.Err() == nil {
-			c.restarted = true
+			c.hasRestarted = true
 			c.kubeProxy = restart.kubeProxy
 			if restart.components != nil {
 				c.Components = *restart.components
@@ -64,7 +64,7 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 		}
 
 		c.Log.Info("another agent has taken over this node; standing by")
-		c.control.SetProcess(podcontrol.Process{Components: c.Components.enabledNames(), Standby: true})
+		c.controlServer.SetProcess(podcontrol.Process{Components: c.Components.enabledNames(), Standby: true})
 
 		// The node lock becomes free when the other agent exits. The next run takes the lock itself.
 		unlock, err := c.waitForNodeLock(ctx, func() error { return nil })
@@ -77,13 +77,13 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 	}
 }
 
-// acquireNode takes the node lock and holds it until the agent stops. If another agent holds the lock, acquireNode
+// takeOverNode takes the node lock and holds it until the agent stops. If another agent holds the lock, takeOverNode
 // first takes over its sockets. A takeover cannot be undone without downtime, so it happens only after the
 // initial sync.
-func (a *agent) acquireNode() error {
+func (a *agent) takeOverNode() error {
 	ctx := a.Context()
 	unlock, err := a.waitForNodeLock(ctx, func() error {
-		a.initialSync.otherAgentServing.Store(true)
+		a.initialSync.isOtherAgentServing.Store(true)
 		// Do nothing if the sockets are already inherited, or if this agent is not ready to serve.
 		if a.sockets.HasPredecessor() || a.initialSync.checkComplete() != nil {
 			return nil
@@ -97,7 +97,7 @@ func (a *agent) acquireNode() error {
 		return cmp.Or(context.Cause(ctx), err)
 	})
 	if err == nil {
-		a.initialSync.otherAgentServing.Store(false)
+		a.initialSync.isOtherAgentServing.Store(false)
 		a.OnClose(unlock)
 	}
 	return err
@@ -119,31 +119,31 @@ func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unl
 // tryNodeLock makes one attempt to take the node lock, and returns nil if that fails. A second lock serializes the
 // attempts, because the node lock is briefly free during a handover and a third agent must not grab it.
 func (c Config) tryNodeLock(takeOver func() error) (unlock func(), err error) {
-	releaseTurnLock, err := c.tryLock("turn.lock")
+	releaseTurnLock, err := c.tryLockFile("turn.lock")
 	if releaseTurnLock == nil {
 		return nil, err
 	}
 	defer releaseTurnLock()
 
-	if unlock, err = c.tryLock(nodeLockFile); err != nil || unlock != nil {
+	if unlock, err = c.tryLockFile(nodeLockFile); err != nil || unlock != nil {
 		return unlock, err
 	}
 	if err := takeOver(); err != nil {
 		return nil, err
 	}
-	return c.tryLock(nodeLockFile)
+	return c.tryLockFile(nodeLockFile)
 }
 
 // nodeLockFile is locked by the agent that currently serves the node.
 const nodeLockFile = "lock"
 
-// tryLock locks a file in the state directory. It returns nil, nil if another agent holds the lock.
-func (c Config) tryLock(name string) (unlock func(), err error) {
+// tryLockFile locks a file in the state directory. It returns nil, nil if another agent holds the lock.
+func (c Config) tryLockFile(name string) (unlock func(), err error) {
 	f, err := lockfile.Lock(filepath.Join(c.StateDir, name))
 	if errors.Is(err, lockfile.ErrLocked) {
 		return nil, nil
 	}
-	if err != nil && c.readOnly {
+	if err != nil && c.isStateDirReadOnly {
 		return func() {}, nil // forwarding matters more than being the only agent
 	}
 	if err != nil {

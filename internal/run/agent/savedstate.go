@@ -32,15 +32,15 @@ func (a *agent) savedStateFile() string { return filepath.Join(a.StateDir, "agen
 // loadSavedState loads the previous agent's state, and seeds the list of API servers from it and from --api-server.
 func (a *agent) loadSavedState() {
 	var err error
-	if a.saved, err = readSavedState(a.savedStateFile()); err != nil && !a.readOnly {
+	if a.savedState, err = readSavedState(a.savedStateFile()); err != nil && !a.isStateDirReadOnly {
 		a.Log.Warn("cannot read what the last agent knew; waiting for the API", "error", err)
 	}
 	// The previous run could not update the file, so its addresses may be the outdated ones that caused the restart.
-	if a.readOnly && a.restarted {
-		a.saved.Addrs, a.saved.PodCIDRs = nil, nil
+	if a.isStateDirReadOnly && a.hasRestarted {
+		a.savedState.Addrs, a.savedState.PodCIDRs = nil, nil
 	}
-	if len(a.saved.Servers) > 0 {
-		a.Log.Info("remembered from the last agent", "api-server", strings.Join(a.saved.Servers, ","),
+	if len(a.savedState.Servers) > 0 {
+		a.Log.Info("remembered from the last agent", "api-server", strings.Join(a.savedState.Servers, ","),
 			"file", a.savedStateFile())
 	}
 
@@ -49,7 +49,7 @@ func (a *agent) loadSavedState() {
 			a.Log.Warn("--api-server must be HOST:PORT; this server cannot be reached", "address", server)
 		}
 	}
-	a.servers.SetKnown(slices.Concat(a.saved.Servers, a.APIServers))
+	a.apiServers.SetKnown(slices.Concat(a.savedState.Servers, a.APIServers))
 }
 
 var hostPortPattern = regexp.MustCompile(`^[\w.-]+:\w+$`)
@@ -72,15 +72,15 @@ func readSavedState(file string) (saved savedState, err error) {
 // keepStateSaved keeps the state file up to date until ctx is done. It returns an error if the node's addresses no
 // longer match self, because the components must then be restarted.
 func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
-	changed, cancel := a.builder.Subscribe()
+	changed, cancel := a.snapshotBuilder.Subscribe()
 	defer cancel()
 
 	for {
-		latest := a.stateFromSnapshot(a.builder.Current())
-		if !reflect.DeepEqual(latest, a.saved) {
-			a.saved = latest
-			a.servers.SetKnown(append(slices.Clone(latest.Servers), a.APIServers...))
-			if err := a.saved.writeFile(a.savedStateFile()); err != nil && !a.readOnly {
+		latest := a.stateFromSnapshot(a.snapshotBuilder.Current())
+		if !reflect.DeepEqual(latest, a.savedState) {
+			a.savedState = latest
+			a.apiServers.SetKnown(append(slices.Clone(latest.Servers), a.APIServers...))
+			if err := a.savedState.writeFile(a.savedStateFile()); err != nil && !a.isStateDirReadOnly {
 				a.Log.Warn("what the next agent needs is not on disk", "error", err)
 			}
 
@@ -89,7 +89,7 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 					self.Name, self.Addrs, latest.Addrs)
 				// The file could not be updated, so a new process would read the old addresses and exit again. Restart within this
 				// process instead.
-				if a.readOnly {
+				if a.isStateDirReadOnly {
 					a.Log.Warn("restarting", "error", err)
 					return restartError{}
 				}
@@ -108,12 +108,12 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 // nodeAddrsChanged reports whether the addresses in use match neither the Node's latest addresses nor their usable
 // subset. It returns false if no addresses are in use.
 func nodeAddrsChanged(inUse, latest []netip.Addr) bool {
-	return len(inUse) > 0 && !slices.Equal(latest, inUse) && !slices.Equal(usableAddrs(latest), inUse)
+	return len(inUse) > 0 && !slices.Equal(latest, inUse) && !slices.Equal(locallyAssignedAddrs(latest), inUse)
 }
 
 // stateFromSnapshot returns the saved state updated from a snapshot. Values that the snapshot lacks are kept.
 func (a *agent) stateFromSnapshot(s *model.Snapshot) savedState {
-	latest := a.saved
+	latest := a.savedState
 	if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {
 		latest.Addrs = n.Addrs
 		latest.PodCIDRs = n.PodCIDRs

@@ -31,9 +31,9 @@ current-context: c
 // newAgent is an agent without parts, whose snapshot has its Node and the API server at an address.
 func newAgent(t *testing.T, node string, server netip.AddrPort) *agent {
 	a := &agent{Config: Config{NodeName: "node1", StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)},
-		builder: source.NewBuilder()}
+		snapshotBuilder: source.NewBuilder()}
 	port, name := int32(server.Port()), "https"
-	a.builder.Update(func(b *source.Batch) {
+	a.snapshotBuilder.Update(func(b *source.Batch) {
 		b.Nodes.Replace([]*model.Node{source.ConvertNode(apiNode(node))})
 		b.Namespaces.Replace([]source.Namespace{{Name: "default"}})
 		b.Services.Replace([]*source.ServiceObject{source.ConvertService(&corev1.Service{
@@ -88,12 +88,14 @@ func TestTheNextAgentUsesTheAPIServersOfTheLastOne(t *testing.T) {
 
 func TestAnAgentEndsWhenItsNodeHasAnotherAddress(t *testing.T) {
 	a := newAgent(t, "172.30.0.11", netip.MustParseAddrPort("172.30.0.10:6443"))
-	changed, cancel := a.builder.Subscribe()
+	changed, cancel := a.snapshotBuilder.Subscribe()
 	defer cancel()
 	self := model.Node{Name: "node1", Addrs: []netip.Addr{netip.MustParseAddr("172.30.0.11")}}
 	ended := make(chan error, 1)
 	go func() { ended <- a.keepStateSaved(t.Context(), self) }()
-	a.builder.Update(func(b *source.Batch) { b.Nodes.Replace([]*model.Node{source.ConvertNode(apiNode("172.30.0.12"))}) })
+	a.snapshotBuilder.Update(func(b *source.Batch) {
+		b.Nodes.Replace([]*model.Node{source.ConvertNode(apiNode("172.30.0.12"))})
+	})
 	<-changed
 	const want = "the addresses of node node1 have changed from [172.30.0.11] to [172.30.0.12]"
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), want) {

@@ -14,10 +14,10 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// startedSocket returns the path of the socket that an agent listens on once it serves the node.
-func (c Config) startedSocket() string { return filepath.Join(c.StateDir, "started.sock") }
+// startupProbeSocket returns the path of the socket that an agent listens on once it serves the node.
+func (c Config) startupProbeSocket() string { return filepath.Join(c.StateDir, "started.sock") }
 
-// abstractProbeSocket returns the socket name to use instead of startedSocket when the state directory is read-only.
+// abstractProbeSocket returns the socket name to use instead of startupProbeSocket when the state directory is read-only.
 // The name is abstract, so it needs no file, and it is unique to the container.
 func abstractProbeSocket() string {
 	container, _ := os.Readlink("/proc/self/ns/pid")
@@ -27,7 +27,7 @@ func abstractProbeSocket() string {
 // serveStartupProbe waits until the agent is ready, and then listens on the socket that CheckStarted dials until ctx is
 // done.
 func (a *agent) serveStartupProbe(ctx context.Context) error {
-	for a.services.Ready() != nil && !a.isServingThroughOutage() {
+	for a.serviceLayer.Ready() != nil && !a.isServingThroughOutage() {
 		if wake.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
@@ -38,8 +38,8 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 	}
 
 	addr := &net.UnixAddr{Net: "unixpacket", Name: abstractProbeSocket()}
-	if !a.readOnly {
-		addr.Name = a.startedSocket()
+	if !a.isStateDirReadOnly {
+		addr.Name = a.startupProbeSocket()
 		_ = os.Remove(addr.Name) // left by the previous agent
 	}
 
@@ -69,15 +69,15 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 func (a *agent) isServingThroughOutage() bool {
 	return a.initialSync.hasSavedState &&
 		time.Since(a.initialSync.startedAt) >= time.Minute &&
-		!a.builder.Current().Complete &&
-		a.servers.Errors.Err() == nil
+		!a.snapshotBuilder.Current().Complete &&
+		a.apiServers.Errors.Err() == nil
 }
 
 // CheckStarted returns an error unless the agent in this container serves the node. Probing the node's ports is not
 // enough, because the old agent may answer. Instead, CheckStarted asks the kernel for the PID behind the probe socket,
 // which is 0 for a process in another container.
 func CheckStarted(stateDir string) error {
-	err := checkListenerInContainer(Config{StateDir: stateDir}.startedSocket())
+	err := checkListenerInContainer(Config{StateDir: stateDir}.startupProbeSocket())
 	// The abstract socket is only a fallback, because any process on the node can bind its name.
 	if err != nil && checkListenerInContainer(abstractProbeSocket()) == nil {
 		return nil

@@ -33,7 +33,7 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 	}
 
 	for _, p := range req.Ports {
-		if owner := a.portOwner(p); owner != "" {
+		if owner := a.reservedPortOwner(p); owner != "" {
 			return nil, fmt.Errorf("hostPort %d/%s belongs to %s; choose another port or hostIP", p.HostPort,
 				model.Protocol(p.Protocol), owner)
 		}
@@ -88,8 +88,8 @@ func (a Attacher) applyPolicies(ctx context.Context, r cni.Request, attached nod
 	return enforcer.Attach(ctx, s)
 }
 
-// portOwner describes the cluster component that a hostPort conflicts with, or returns "" if a pod may use the port.
-func (a Attacher) portOwner(p nodes.PortMapping) string {
+// reservedPortOwner describes the cluster component that a hostPort conflicts with, or returns "" if a pod may use the port.
+func (a Attacher) reservedPortOwner(p nodes.PortMapping) string {
 	for _, s := range model.SystemPorts() {
 		if p.Protocol == uint8(s.Protocol) && p.HostPort == s.Port {
 			return "the cluster itself, for " + s.Owner

@@ -36,7 +36,7 @@ func TestNoHostPortTakesWhatTheClusterItselfUses(t *testing.T) {
 		if c.hostIP != "" {
 			m.HostAddr = netip.MustParseAddr(c.hostIP)
 		}
-		if owner := c.attacher.portOwner(m); (owner != "") != c.refused {
+		if owner := c.attacher.reservedPortOwner(m); (owner != "") != c.refused {
 			t.Errorf("%s belongs to %q, want refused=%t", c.name, owner, c.refused)
 		}
 	}

@@ -52,8 +52,8 @@ var (
 	ErrExists  = errors.New("the instance already exists")
 )
 
-// filePatterns matches the files outside the store that belong to the cluster's identity.
-var filePatterns = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
+// backedUpFilePatterns matches the files outside the store that belong to the cluster's identity.
+var backedUpFilePatterns = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
 
 // Write writes a backup of a stopped instance to w. It fails if the store is in use.
 func Write(ctx context.Context, inst instance.Instance, w io.Writer) error {
@@ -94,7 +94,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 	}
 
 	state := os.DirFS(inst.StateDir)
-	for _, pattern := range filePatterns {
+	for _, pattern := range backedUpFilePatterns {
 		names, err := fs.Glob(state, pattern)
 		if err != nil {
 			return err

@@ -23,11 +23,11 @@ import (
 	"minato/internal/run/instance"
 )
 
-// imageVariable is an environment variable that minato's own container image sets.
-const imageVariable = "MINATO_IMAGE"
+// imageEnvVar is an environment variable that minato's own container image sets.
+const imageEnvVar = "MINATO_IMAGE"
 
 // InMinatoImage reports whether the process runs in minato's own container image.
-func InMinatoImage() bool { return os.Getenv(imageVariable) != "" }
+func InMinatoImage() bool { return os.Getenv(imageEnvVar) != "" }
 
 // IsMainProcess reports whether the container exits when this process does. That is true for PID 1. In minato's image
 // it is also true for the child of the init that `docker run --init` adds, but not for the child of a shell.
@@ -49,7 +49,7 @@ const handoverTimeout = time.Second
 // SIGTERM and SIGINT shut the instance down, since its pods would be killed with the container. If ctx is already
 // canceled by an earlier signal, RunInit starts no child.
 func RunInit(ctx context.Context, inst instance.Instance, args []string) (code int, err error) {
-	if err := imitateBoot(inst); err != nil {
+	if err := prepareMounts(inst); err != nil {
 		return 0, err
 	}
 
@@ -72,7 +72,7 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	}
 
 	// Without the variable, the child does not consider itself the main process; see IsMainProcess.
-	os.Unsetenv(imageVariable)
+	os.Unsetenv(imageEnvVar)
 	program, err := os.Executable()
 	if err != nil {
 		return 0, fmt.Errorf("find this program: %w", err)
@@ -81,7 +81,7 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 	// Give the child its own session, so that Ctrl-C reaches it only through this process. Otherwise it would get the
 	// signal twice, and a second signal makes it skip its cleanup.
 	sup := supervisor{inst: inst}
-	sup.holderPID, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
+	sup.lockHolderPID, err = syscall.ForkExec(program, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
 		Env:   os.Environ(),
 		Files: []uintptr{0, 1, 2},
 		Sys:   &syscall.SysProcAttr{Setsid: true},
@@ -90,13 +90,13 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		return 0, fmt.Errorf("start minato below the container's first process: %w", err)
 	}
 
-	sup.childPID = sup.holderPID
+	sup.childPID = sup.lockHolderPID
 	tick := time.Tick(handoverTimeout / 4)
-	for sup.update() {
+	for sup.reapAndTrackLockHolder() {
 		select {
 		case <-stopSignals:
-			sup.update()           // the lock may have a new holder
-			sup.signaledPIDs = nil // forward a second signal too, which skips the cleanup
+			sup.reapAndTrackLockHolder() // the lock may have a new holder
+			sup.signaledPIDs = nil       // forward a second signal too, which skips the cleanup
 			sup.stop()
 		case <-childExits:
 		case <-tick: // a process started by `docker exec` sends no SIGCHLD
@@ -108,17 +108,17 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 // supervisor tracks the process that holds the instance lock, which changes when the instance is replaced.
 type supervisor struct {
 	inst          instance.Instance
-	holderPID     int
+	lockHolderPID int
 	childPID      int // 0 once reaped; the child briefly releases the lock during `minato node add`
 	exitCode      int // exit code of the last lock holder
 	signaledPIDs  []int
-	noHolderSince time.Time // zero while there is a holder
+	unlockedSince time.Time // zero while there is a holder
 }
 
 // stop sends SIGINT to the lock holder and the child, at most once each.
 func (s *supervisor) stop() {
 	s.exitCode = 0
-	for _, pid := range []int{s.holderPID, s.childPID} {
+	for _, pid := range []int{s.lockHolderPID, s.childPID} {
 		if pid != 0 && !slices.Contains(s.signaledPIDs, pid) {
 			s.signaledPIDs = append(s.signaledPIDs, pid)
 			_ = unix.Kill(pid, unix.SIGINT) // the process may have exited already
@@ -131,7 +131,7 @@ func (s *supervisor) reapChildren() {
 	for {
 		var status unix.WaitStatus
 		pid, err := unix.Wait4(-1, &status, unix.WNOHANG, nil)
-		if pid == s.holderPID {
+		if pid == s.lockHolderPID {
 			s.exitCode = exitCode(status)
 		}
 		if pid == s.childPID {
@@ -143,12 +143,12 @@ func (s *supervisor) reapChildren() {
 	}
 }
 
-// update reaps children and follows the lock to a new holder. It reports whether the container should keep running.
-func (s *supervisor) update() bool {
+// reapAndTrackLockHolder reaps children and follows the lock to a new holder. It reports whether the container should keep running.
+func (s *supervisor) reapAndTrackLockHolder() bool {
 	s.reapChildren()
 
 	// Another process has taken the lock, such as `minato up --replace` or `minato down`.
-	if holder, err := s.inst.LockHolder(); err == nil && holder != s.holderPID && isAlive(holder) {
+	if holder, err := s.inst.LockHolder(); err == nil && holder != s.lockHolderPID && isAlive(holder) {
 		// Exit codes are available only for children. If another `minato up` exits without being stopped, assume that it
 		// failed. Assume that `minato down` succeeds.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
@@ -156,7 +156,7 @@ func (s *supervisor) update() bool {
 		if bytes.Contains(args, []byte("\x00up\x00")) {
 			s.exitCode = 1
 		}
-		s.holderPID = holder
+		s.lockHolderPID = holder
 		if len(s.signaledPIDs) > 0 { // a stop was requested earlier, and applies to the new holder too
 			s.stop()
 		}
@@ -164,12 +164,12 @@ func (s *supervisor) update() bool {
 
 	// Keep running for handoverTimeout after the last process has gone, in case a successor takes the lock.
 	switch {
-	case s.childPID != 0 || isAlive(s.holderPID):
-		s.noHolderSince = time.Time{}
-	case s.noHolderSince.IsZero():
-		s.noHolderSince = time.Now()
+	case s.childPID != 0 || isAlive(s.lockHolderPID):
+		s.unlockedSince = time.Time{}
+	case s.unlockedSince.IsZero():
+		s.unlockedSince = time.Now()
 	}
-	return s.noHolderSince.IsZero() || time.Since(s.noHolderSince) < handoverTimeout
+	return s.unlockedSince.IsZero() || time.Since(s.unlockedSince) < handoverTimeout
 }
 
 func isAlive(pid int) bool { return unix.Kill(pid, 0) == nil }
@@ -188,10 +188,10 @@ func exitCode(s unix.WaitStatus) int {
 	return code
 }
 
-// imitateBoot sets up the container like a freshly booted machine. It mounts an empty run directory, because Docker
+// prepareMounts sets up the container like a freshly booted machine. It mounts an empty run directory, because Docker
 // keeps /run across restarts, with stale sockets and PID files. It also makes all mounts shared, because Docker's
 // private mounts break mount propagation for pods.
-func imitateBoot(inst instance.Instance) error {
+func prepareMounts(inst instance.Instance) error {
 	dir := filepath.Dir(inst.RunDir)
 	err := os.MkdirAll(dir, 0o755)
 	if err == nil {

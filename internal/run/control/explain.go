@@ -22,9 +22,9 @@ import (
 	"minato/internal/text/layout"
 )
 
-// queryLayout returns the output layout that the client requested. Older clients request none, and get the layout for
+// requestedLayout returns the output layout that the client requested. Older clients request none, and get the layout for
 // pipes.
-func queryLayout(q controlsocket.Query) layout.Layout {
+func requestedLayout(q controlsocket.Query) layout.Layout {
 	return layout.Layout{Width: q.Width, Verbose: q.Verbose}
 }
 
@@ -39,13 +39,13 @@ func (c control) handleExplain(
 	if q.Output != controlsocket.OutputText {
 		return result.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, result)
 	}
-	return result.ExitCode(q.Strict), printer.WriteResult(w, result, queryLayout(q))
+	return result.ExitCode(q.Strict), printer.WriteResult(w, result, requestedLayout(q))
 }
 
 func (c control) explainQuery(ctx context.Context, q explain.Query) (explain.Result, error) {
 	pods := c.Pods(ctx)
-	result, err := trace.Explain(c.buildWorld(ctx, pods), q)
-	c.applyHostFindings(&result)
+	result, err := trace.Explain(c.buildExplainInput(ctx, pods), q)
+	c.dropIfHostBlocks(&result)
 	return result, errors.Join(pods.Err(), err)
 }
 
@@ -61,14 +61,14 @@ func (c control) handleCheck(ctx context.Context, q controlsocket.Query, w io.Wr
 		return r.ExitCode(q.Strict), controlsocket.Encode(w, q.Output, r)
 	}
 	r.Calls = nil
-	return r.ExitCode(q.Strict), printer.WriteReport(w, r, queryLayout(q))
+	return r.ExitCode(q.Strict), printer.WriteReport(w, r, requestedLayout(q))
 }
 
 // runChecks runs `minato explain --all` for a namespace, or for all namespaces if it is empty.
 func (c control) runChecks(ctx context.Context, namespace string) (check.Report, error) {
 	pods := c.Pods(ctx)
 	pods.Preload()
-	w := c.buildWorld(ctx, pods)
+	w := c.buildExplainInput(ctx, pods)
 
 	r := check.Run(w, namespace)
 	calls.AddToReport(w, namespace, nil, &r)
@@ -79,9 +79,9 @@ func (c control) runChecks(ctx context.Context, namespace string) (check.Report,
 	return r, pods.Err()
 }
 
-// buildWorld builds the input for explain. It extends one node's view with the other nodes, the pods, and the host that
+// buildExplainInput builds the input for explain. It extends one node's view with the other nodes, the pods, and the host that
 // routes between the nodes and the LAN.
-func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain.World {
+func (c control) buildExplainInput(ctx context.Context, pods *podlookup.Lookup) explain.World {
 	settings := c.Settings
 	node := c.Fleet.ReachableNode()
 	world := node.Services.ExplainInput()
@@ -109,7 +109,7 @@ func (c control) buildWorld(ctx context.Context, pods *podlookup.Lookup) explain
 	world.Workloads = pods
 	if !settings.HostIsNode {
 		world.LANAddrs = settings.HostAddrs()
-		world.LANClient = hostClient{control: c}
+		world.LANClient = hostLANClient{control: c}
 	}
 	return world
 }
@@ -167,18 +167,20 @@ func (n nodeSource) EgressAddr(to netip.Addr) netip.Addr {
 	return a
 }
 
-// hostClient implements explain.LANClient for an instance whose nodes are behind the host.
-type hostClient struct {
+// hostLANClient implements explain.LANClient for an instance whose nodes are behind the host.
+type hostLANClient struct {
 	explain.NopSource
 	control control
 }
 
-func (m hostClient) Refuses(a netip.Addr) (bool, error) { return m.control.Network.HostRejects(a), nil }
-func (m hostClient) NextHop(to netip.Addr) netip.Addr   { return m.control.Network.NextHop(to) }
+func (m hostLANClient) Refuses(a netip.Addr) (bool, error) {
+	return m.control.Network.HostRejects(a), nil
+}
+func (m hostLANClient) NextHop(to netip.Addr) netip.Addr { return m.control.Network.NextHop(to) }
 
 // BlocksClient reports whether the host's packet filter drops traffic from client to an address. See
 // nodes.Config.LANAccess.
-func (m hostClient) BlocksClient(client, to netip.Addr) bool {
+func (m hostLANClient) BlocksClient(client, to netip.Addr) bool {
 	inNodeNetwork := func(a netip.Addr) bool { return model.PrefixesContain(m.control.Settings.NodeCIDRs(), a) }
 	if m.control.Settings.LANAccess || !inNodeNetwork(to) || inNodeNetwork(client) {
 		return false

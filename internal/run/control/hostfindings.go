@@ -8,9 +8,9 @@ import (
 	"minato/internal/model"
 )
 
-// applyHostFindings changes a Delivered verdict to Dropped if the connection takes a path that the host is known to
+// dropIfHostBlocks changes a Delivered verdict to Dropped if the connection takes a path that the host is known to
 // block.
-func (c control) applyHostFindings(r *explain.Result) {
+func (c control) dropIfHostBlocks(r *explain.Result) {
 	if r.Verdict != explain.Delivered {
 		return
 	}

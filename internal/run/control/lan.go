@@ -33,7 +33,7 @@ const connectTimeout = 10 * time.Second
 
 // Dial connects to a Service port. It resolves the address again on every call.
 func (l LANDialer) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
-	to, err := l.currentView().resolveTarget(t)
+	to, err := l.currentDialState().resolveTarget(t)
 	if err != nil {
 		return nil, err
 	}
@@ -63,12 +63,14 @@ func (l LANDialer) sourceAddr(to netip.Addr) netip.Addr {
 }
 
 // Ports lists the ports of a Service, each with its current address or the reason why it has none.
-func (l LANDialer) Ports(t tunnel.Target) ([]tunnel.Port, error) { return l.currentView().listPorts(t) }
+func (l LANDialer) Ports(t tunnel.Target) ([]tunnel.Port, error) {
+	return l.currentDialState().listPorts(t)
+}
 
-func (l LANDialer) currentView() lanView {
-	v := lanView{settings: l.Settings, snapshot: l.Source.Current()}
+func (l LANDialer) currentDialState() dialState {
+	v := dialState{settings: l.Settings, snapshot: l.Source.Current()}
 	for _, n := range l.Fleet.Nodes {
-		v.nodes = append(v.nodes, lanNode{
+		v.nodes = append(v.nodes, dialNode{
 			name:        n.Name,
 			addrs:       n.Addrs,
 			partitioned: n.IsPartitioned(),
@@ -78,16 +80,16 @@ func (l LANDialer) currentView() lanView {
 	return v
 }
 
-// lanView is a point-in-time copy of the state needed to choose an address for a Service.
-type lanView struct {
+// dialState is a point-in-time copy of the state needed to choose an address for a Service.
+type dialState struct {
 	settings instance.Config
 	snapshot *model.Snapshot
-	nodes    []lanNode
+	nodes    []dialNode
 }
 
-// lanNode describes one of the instance's nodes. Its addresses come from the instance configuration, because a Node
+// dialNode describes one of the instance's nodes. Its addresses come from the instance configuration, because a Node
 // object can claim any address.
-type lanNode struct {
+type dialNode struct {
 	name        string
 	addrs       []netip.Addr
 	partitioned bool
@@ -95,7 +97,7 @@ type lanNode struct {
 }
 
 // lookupService returns the target's Service, or an error that explains why it cannot be forwarded.
-func (v lanView) lookupService(t tunnel.Target) (*model.Service, error) {
+func (v dialState) lookupService(t tunnel.Target) (*model.Service, error) {
 	name := model.ServiceName{Namespace: t.Namespace, Name: t.Service}
 	svc := v.snapshot.Service(name)
 	switch {
@@ -108,13 +110,13 @@ func (v lanView) lookupService(t tunnel.Target) (*model.Service, error) {
 		return nil, fmt.Errorf("%w %s; check its name and -n", tunnel.ErrNoService, name)
 	case svc.Type != model.TypeNodePort && svc.Type != model.TypeLoadBalancer:
 		return nil, fmt.Errorf("no local port for Service %s: %s", name, internalOnlyReason(svc))
-	case t.Node != "" && !slices.ContainsFunc(v.nodes, func(n lanNode) bool { return n.name == t.Node }):
+	case t.Node != "" && !slices.ContainsFunc(v.nodes, func(n dialNode) bool { return n.name == t.Node }):
 		return nil, fmt.Errorf("the instance has no node %s; choose another --node", t.Node)
 	}
 	return svc, nil
 }
 
-func (v lanView) listPorts(t tunnel.Target) (ports []tunnel.Port, _ error) {
+func (v dialState) listPorts(t tunnel.Target) (ports []tunnel.Port, _ error) {
 	svc, err := v.lookupService(t)
 	if err != nil {
 		return nil, err
@@ -129,7 +131,7 @@ func (v lanView) listPorts(t tunnel.Target) (ports []tunnel.Port, _ error) {
 	return ports, nil
 }
 
-func (v lanView) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
+func (v dialState) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
 	svc, err := v.lookupService(t)
 	if err != nil {
 		return netip.AddrPort{}, err
@@ -144,12 +146,12 @@ func (v lanView) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
 
 // chooseAddr returns the load balancer address of a Service port, falling back to a NodePort. If node is set, only that
 // node's NodePort is considered. Addresses held by another Service are already missing from svc.Frontends.
-func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
+func (v dialState) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
 	// Keep only the usable frontends. A NodePort would bypass loadBalancerSourceRanges, and a load balancer address does
 	// not lead to a specific node.
 	hasSourceRanges := len(svc.SourceRanges) > 0
 	frontends := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
-		usable := (f.Kind == model.NodePort && !hasSourceRanges) || (node == "" && v.isAllocated(svc, f))
+		usable := (f.Kind == model.NodePort && !hasSourceRanges) || (node == "" && v.isAllocatedLoadBalancerIP(svc, f))
 		return !usable
 	})
 
@@ -179,8 +181,8 @@ func (v lanView) chooseAddr(svc *model.Service, p model.Port, node string) (none
 		svc.Name.Name)
 }
 
-// isAllocated reports whether a frontend is a load balancer address in the node network that minato allocated to svc.
-func (v lanView) isAllocated(svc *model.Service, f model.Frontend) bool {
+// isAllocatedLoadBalancerIP reports whether a frontend is a load balancer address in the node network that minato allocated to svc.
+func (v dialState) isAllocatedLoadBalancerIP(svc *model.Service, f model.Frontend) bool {
 	lb := v.snapshot.LoadBalancing
 	addr := f.Addr.Addr()
 	pool := lb.PoolByAddr(addr)
@@ -198,7 +200,7 @@ func (v lanView) isAllocated(svc *model.Service, f model.Frontend) bool {
 
 // nodePortNodes returns the nodes that have received the NodePort of svc, limited to onlyNode if that is set. On other
 // nodes, the port could reach a local process or the Service that had the port before.
-func (v lanView) nodePortNodes(svc *model.Service, p model.Port, onlyNode string) (nodes []*model.Node) {
+func (v dialState) nodePortNodes(svc *model.Service, p model.Port, onlyNode string) (nodes []*model.Node) {
 	isNodePort := func(f model.Frontend) bool {
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
 	}

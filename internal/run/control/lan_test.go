@@ -23,8 +23,8 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 		return func(s *model.Service) { s.SourceRanges = []netip.Prefix{netip.MustParsePrefix(p)} }
 	}
 	local := func(s *model.Service) { s.ExternalTrafficPolicy = model.Local }
-	setNode := func(name, addr string) func(*lanView) {
-		return func(v *lanView) {
+	setNode := func(name, addr string) func(*dialState) {
+		return func(v *dialState) {
 			v.snapshot = v.snapshot.Edit(func(e *model.Editor) {
 				e.SetNode(&model.Node{Name: name, Addrs: []netip.Addr{netip.MustParseAddr(addr)}, Ready: true})
 			})
@@ -38,7 +38,7 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 	for name, c := range map[string]struct {
 		frontends []model.Frontend
 		service   func(*model.Service)
-		view      func(*lanView)
+		view      func(*dialState)
 		node      string
 		want      string // the address, or a part of the error
 	}{
@@ -61,15 +61,15 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 		"no Node that is only an object": {frontends: port, view: setNode("a", "192.0.2.7"), want: "172.30.0.11:30080"},
 		"also not by its name":           {frontends: port, view: setNode("a", "192.0.2.7"), node: "a", want: "no node a"},
 		"no address that a Node claims":  {frontends: port, view: setNode("node1", "192.0.2.7"), want: "172.30.0.11:30080"},
-		"no node that is cut off": {frontends: port, view: func(v *lanView) { v.nodes[0].partitioned = true },
+		"no node that is cut off": {frontends: port, view: func(v *dialState) { v.nodes[0].partitioned = true },
 			want: "172.30.0.12:30080"},
 		"no node that does not know the port": {frontends: port, node: "node1", want: "node1 has no NodePort",
-			view: func(v *lanView) { v.nodes[0].snapshot = model.EmptySnapshot() }},
+			view: func(v *dialState) { v.nodes[0].snapshot = model.EmptySnapshot() }},
 		"within the source ranges":     {frontends: both, service: ranges("172.30.0.1/32"), want: "172.30.0.200:80"},
 		"outside the source ranges":    {frontends: both, service: ranges("10.0.0.0/8"), want: "exclude [172.30.0.1]"},
 		"no NodePort with such ranges": {frontends: port, service: ranges("172.30.0.1/32"), want: none},
 		"also not on request":          {frontends: both, service: ranges("10.0.0.0/8"), node: "node1", want: "would bypass"},
-		"not with --host": {frontends: both, view: func(v *lanView) {
+		"not with --host": {frontends: both, view: func(v *dialState) {
 			v.settings.HostIsNode = true
 		}, want: "--host"},
 		"no ClusterIP": {frontends: both, service: func(s *model.Service) { s.Type = model.TypeClusterIP },
@@ -84,10 +84,10 @@ func TestTheLANConnectsOnlyToTheServicesOwnAddresses(t *testing.T) {
 			if c.service != nil {
 				c.service(svc)
 			}
-			v := lanView{snapshot: exposed(svc).Edit(func(e *model.Editor) { e.SetLoadBalancing(pools); e.SetComplete() }),
+			v := dialState{snapshot: exposed(svc).Edit(func(e *model.Editor) { e.SetLoadBalancing(pools); e.SetComplete() }),
 				settings: instance.Config{Families: []instance.Family{{NodeCIDR: netip.MustParsePrefix("172.30.0.0/24")}}}}
 			for n := range v.snapshot.Nodes() {
-				v.nodes = append(v.nodes, lanNode{name: n.Name, addrs: n.Addrs, snapshot: v.snapshot})
+				v.nodes = append(v.nodes, dialNode{name: n.Name, addrs: n.Addrs, snapshot: v.snapshot})
 			}
 			if c.view != nil {
 				c.view(&v)

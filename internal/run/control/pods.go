@@ -17,8 +17,8 @@ import (
 	"minato/internal/model"
 )
 
-// runtimeTimeout limits the wait for containerd, so that explain still responds if containerd hangs.
-const runtimeTimeout = 5 * time.Second
+// containerdTimeout limits the wait for containerd, so that explain still responds if containerd hangs.
+const containerdTimeout = 5 * time.Second
 
 // newSocketLister returns a function that lists a pod's listening sockets and caches the result. After one timeout, all
 // further calls fail immediately.
@@ -31,7 +31,7 @@ func (c control) newSocketLister(ctx context.Context) func(*model.Pod) ([]model.
 			return cached, timeoutErr
 		}
 
-		ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
+		ctx, cancel := context.WithTimeout(ctx, containerdTimeout)
 		defer cancel()
 
 		network, err := c.podNetworkOf(ctx, p)

@@ -54,7 +54,7 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 	if q.Output != controlsocket.OutputText {
 		return result.ExitCode(q.Strict), errors.Join(err, controlsocket.Encode(w, q.Output, result))
 	}
-	return result.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, result, queryLayout(q)))
+	return result.ExitCode(q.Strict), errors.Join(err, printer.WriteResult(w, result, requestedLayout(q)))
 }
 
 // pickClientPod returns a running pod in the client's namespace to probe from, or "" if there is none. It prefers pods

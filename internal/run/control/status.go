@@ -31,9 +31,9 @@ type clusterStatus struct {
 	Sessions   []status.BGPSession      `json:"sessions,omitempty"`
 	Policies   *policyState             `json:"networkPolicies,omitempty"`
 
-	nodeCount  int
-	apiPort    uint16
-	conditions string // one line per stopped, paused or partitioned node
+	nodeCount          int
+	apiPort            uint16
+	nodeConditionsText string // one line per stopped, paused or partitioned node
 }
 
 // policyState summarizes the cluster's NetworkPolicies. It is omitted if there are none.
@@ -48,12 +48,12 @@ func (p policyState) String() string { return fmt.Sprintf("%d in the mode %s", p
 func (c control) currentStatus(now time.Time) clusterStatus {
 	snapshot := c.Source.Current()
 	s := clusterStatus{
-		Revision:   snapshot.Revision,
-		Services:   snapshot.ServiceCount(),
-		nodeCount:  len(c.Fleet.Nodes),
-		apiPort:    c.Settings.APIPort,
-		conditions: c.Fleet.DescribeConditions(),
-		Components: report.ComponentStatuses(c.Board, snapshot),
+		Revision:           snapshot.Revision,
+		Services:           snapshot.ServiceCount(),
+		nodeCount:          len(c.Fleet.Nodes),
+		apiPort:            c.Settings.APIPort,
+		nodeConditionsText: c.Fleet.DescribeConditions(),
+		Components:         report.ComponentStatuses(c.Board, snapshot),
 	}
 
 	for i, e := range s.Components {
@@ -71,12 +71,12 @@ func (c control) currentStatus(now time.Time) clusterStatus {
 		s.Policies = &policyState{Count: n, Mode: c.Settings.NetworkPolicy}
 	}
 
-	s.setSessions(c.Board.BGPSessions())
+	s.setBGPSessions(c.Board.BGPSessions())
 	s.Healthy = s.isHealthy(now)
 	return s
 }
 
-func (s *clusterStatus) setSessions(sessions []status.BGPSession) {
+func (s *clusterStatus) setBGPSessions(sessions []status.BGPSession) {
 	s.Sessions = sessions
 	for _, text := range report.SessionWarnings(sessions) {
 		s.Warnings = append(s.Warnings, report.ComponentError{Part: "bgp", Error: text})
@@ -87,7 +87,7 @@ func (s *clusterStatus) setSessions(sessions []status.BGPSession) {
 // problems.
 func (s clusterStatus) isHealthy(now time.Time) bool {
 	faulty := slices.ContainsFunc(s.Components, func(c report.ComponentStatus) bool { return c.Fault(now) != "" })
-	return !faulty && s.countUnreportedNodes() <= 0 && len(s.Problems) == 0 && s.conditions == ""
+	return !faulty && s.countUnreportedNodes() <= 0 && len(s.Problems) == 0 && s.nodeConditionsText == ""
 }
 
 // countUnreportedNodes counts the nodes on which no component has reported its status yet.
@@ -140,7 +140,7 @@ func (s clusterStatus) writeText(w io.Writer, now time.Time) error {
 		return err
 	}
 
-	_, err := io.WriteString(w, s.conditions)
+	_, err := io.WriteString(w, s.nodeConditionsText)
 	return err
 }
 
@@ -185,7 +185,7 @@ func (s clusterStatus) writeOutput(w io.Writer, q controlsocket.Query, now time.
 	if q.Output != controlsocket.OutputText {
 		return controlsocket.Encode(w, q.Output, s)
 	}
-	if l := queryLayout(q); l.IsCompact() {
+	if l := requestedLayout(q); l.IsCompact() {
 		return s.buildSummary(now).Write(w, l)
 	}
 	return s.writeText(w, now)

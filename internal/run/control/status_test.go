@@ -36,7 +36,7 @@ func TestStatusShowsHowFarAndForHowLongAComponentIsBehind(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.of.Node, tt.of.Component = "node1", "dns"
-			s := clusterStatus{Revision: 9, Components: []report.ComponentStatus{tt.of}, conditions: tt.frozen}
+			s := clusterStatus{Revision: 9, Components: []report.ComponentStatus{tt.of}, nodeConditionsText: tt.frozen}
 			var b strings.Builder
 			if err := s.writeText(&b, now); err != nil {
 				t.Fatal(err)
@@ -76,7 +76,7 @@ func TestANodeThatHasReportedNothingYetIsNotHealthy(t *testing.T) {
 
 func TestASessionThatIsDownIsOnlyAWarning(t *testing.T) {
 	var s clusterStatus
-	s.setSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Reason: "connection refused"}})
+	s.setBGPSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Reason: "connection refused"}})
 	var b strings.Builder
 	if err := s.writeText(&b, time.Now()); err != nil || !s.isHealthy(time.Now()) || len(s.Warnings) != 1 ||
 		!strings.Contains(b.String(), "warning: down: connection refused") {

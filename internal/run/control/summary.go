@@ -20,7 +20,7 @@ func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 			s.Revision),
 	}
 
-	for line := range strings.SplitSeq(s.conditions, "\n") {
+	for line := range strings.SplitSeq(s.nodeConditionsText, "\n") {
 		if line != "" {
 			summary.Problems.Add("", line)
 		}
@@ -35,7 +35,7 @@ func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 		case c.Error != "":
 			summary.Problems.Add(c.Node, c.Component+": "+fault)
 		// Skip a frozen component if its node already has a line in s.conditions, which explains the lag.
-		case !c.Frozen || !strings.Contains(s.conditions, "\n"+c.Node+": "):
+		case !c.Frozen || !strings.Contains(s.nodeConditionsText, "\n"+c.Node+": "):
 			summary.Problems.Add(c.Node, c.Component+" is "+fault)
 		}
 		if c.Note != "" {

@@ -44,7 +44,7 @@ more     -v shows the full tables
 `},
 		"warnings": {func(s *clusterStatus) {
 			s.Components[0].Note, s.Policies = "the Corefile is ignored", &policyState{2, "enforce"}
-			s.setSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Up: true}, {Node: "node2", Peer: "tor"}})
+			s.setBGPSessions([]status.BGPSession{{Node: "node1", Peer: "tor", Up: true}, {Node: "node2", Peer: "tor"}})
 		}, `
 healthy   2 nodes, 4 Services, revision 9
 warning   node1: dns: the Corefile is ignored
@@ -72,7 +72,7 @@ more       -v shows the full tables
 `},
 		"a stopped node": {func(s *clusterStatus) {
 			s.Components[0].Frozen, s.Components[2].Frozen, s.Components[3].Frozen = true, true, true
-			s.conditions = "\nnode2: stopped; it receives no updates until `minato node start node2`\n"
+			s.nodeConditionsText = "\nnode2: stopped; it receives no updates until `minato node start node2`\n"
 		}, `
 unhealthy  2 nodes, 4 Services, revision 9
 problem    node2: stopped; it receives no updates until

@@ -31,8 +31,8 @@ var conditionsByCommand = map[string]condition{
 	"start":       conditionRunning,
 }
 
-// changeTimeout is how long a change of a node may take to reach all nodes.
-const changeTimeout = 30 * time.Second
+// nodeChangeTimeout is how long a change of a node may take to reach all nodes.
+const nodeChangeTimeout = 30 * time.Second
 
 func (c condition) isLinkUp() bool { return c == conditionRunning || c == conditionPaused }
 
@@ -63,8 +63,8 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 			command, controlsocket.ErrNotFound)
 	}
 
-	f.changeMu.Lock() // change one node at a time
-	defer f.changeMu.Unlock()
+	f.nodeChangeMu.Lock() // change one node at a time
+	defer f.nodeChangeMu.Unlock()
 
 	from := n.currentCondition()
 	switch {
@@ -78,7 +78,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 	}
 
 	start := time.Now()
-	ctx, cancel := busy.WithTimeout(ctx, changeTimeout+grace, os.Getpid())
+	ctx, cancel := busy.WithTimeout(ctx, nodeChangeTimeout+grace, os.Getpid())
 	defer cancel()
 
 	switch to {
@@ -97,8 +97,8 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 
 // SaveConditions saves the conditions of the current nodes, dropping the entries of removed nodes.
 func (f *Fleet) SaveConditions() error {
-	f.changeMu.Lock()
-	defer f.changeMu.Unlock()
+	f.nodeChangeMu.Lock()
+	defer f.nodeChangeMu.Unlock()
 	return f.cfg.SaveConditions(f.conditionsByName())
 }
 
@@ -193,7 +193,7 @@ func (f *Fleet) startNode(ctx context.Context, n *Node) error {
 func (n *Node) currentCondition() condition {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.cond
+	return n.condition
 }
 
 // setCondition applies a condition to everything on the node except its link, and returns the previous condition.
@@ -201,10 +201,10 @@ func (n *Node) setCondition(c condition) (before condition) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	before = n.cond
-	n.cond = c
+	before = n.condition
+	n.condition = c
 	// After a pause, the node stays frozen until heartbeats tell it which node announces each address now.
-	n.resuming = before == conditionPaused && n.Heartbeat != nil
+	n.isResumingFromPause = before == conditionPaused && n.Heartbeat != nil
 	n.Services.SetMuted(c == conditionPaused)
 	if n.Heartbeat != nil {
 		n.Heartbeat.SetPaused(c == conditionPaused)
@@ -222,12 +222,12 @@ func (n *Node) Condition() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
-	case n.cond == conditionPaused:
+	case n.condition == conditionPaused:
 		return AgentPaused
-	case n.cond == conditionRunning && n.hostLost:
+	case n.condition == conditionRunning && n.isHostUnreachable:
 		return "cut off"
 	}
-	return string(n.cond)
+	return string(n.condition)
 }
 
 // DescribeConditions returns one line of text for each node in an abnormal state.

@@ -45,11 +45,11 @@ type Config struct {
 
 // Fleet is the set of an instance's nodes. It is safe for concurrent use.
 type Fleet struct {
-	cfg          Config
-	source       apply.Source  // cfg.Source, except in tests
-	Nodes        []*Node       // never changes
-	changeMu     sync.Mutex    // held while a node changes its condition
-	bgpResetSlot chan struct{} // full while a node resets its BGP sessions
+	cfg               Config
+	source            apply.Source  // cfg.Source, except in tests
+	Nodes             []*Node       // never changes
+	nodeChangeMu      sync.Mutex    // held while a node changes its condition
+	bgpResetSemaphore chan struct{} // full while a node resets its BGP sessions
 }
 
 // Node is a virtual node. DNS, Services and Kubelet are set by the creator of the Fleet, before they are needed.
@@ -62,33 +62,33 @@ type Node struct {
 	Kubelet    *kubelet.Kubelet
 	uplink     *uplink
 
-	mu       sync.Mutex // guards the fields below
-	cond     condition
-	hostLost bool // no heartbeats come from the host
-	resuming bool // the agent's pause has ended, but its view stays frozen until heartbeats report the live nodes
+	mu                  sync.Mutex // guards the fields below
+	condition           condition
+	isHostUnreachable   bool // no heartbeats come from the host
+	isResumingFromPause bool // the agent's pause has ended, but its view stays frozen until heartbeats report the live nodes
 }
 
 // New creates a Fleet without starting it.
 func New(cfg Config, nodes []model.Node) *Fleet {
-	f := &Fleet{cfg: cfg, source: cfg.Source, bgpResetSlot: make(chan struct{}, 1)}
+	f := &Fleet{cfg: cfg, source: cfg.Source, bgpResetSemaphore: make(chan struct{}, 1)}
 	for _, n := range nodes {
 		ns := netns.FromPath(n.Netns)
 		node := &Node{
-			Node:   n,
-			View:   source.NewNodeView(cfg.Source, n.Name),
-			cond:   condition(cfg.Conditions[n.Name]),
-			uplink: newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) }),
+			Node:      n,
+			View:      source.NewNodeView(cfg.Source, n.Name),
+			condition: condition(cfg.Conditions[n.Name]),
+			uplink:    newUplink(func(ctx context.Context) (net.Conn, error) { return cfg.DialAPI(ctx, ns) }),
 		}
 		if cfg.WitnessAddr.IsValid() {
 			node.Heartbeat = heartbeat.New(heartbeat.Config{
 				Self:     heartbeat.Member{Name: n.Name, Addr: n.Addrs[0]},
 				Key:      cfg.HeartbeatKey,
 				Netns:    ns,
-				Witness:  f.witnessMember(),
+				Witness:  f.hostHeartbeatMember(),
 				Members:  func() []heartbeat.Member { return f.heartbeatMembers(node.View.Current()) },
 				OnChange: node.setMembership,
 			})
-			node.Heartbeat.SetPaused(node.cond == conditionPaused)
+			node.Heartbeat.SetPaused(node.condition == conditionPaused)
 		}
 
 		node.updateConnectivity()
@@ -101,8 +101,8 @@ func New(cfg Config, nodes []model.Node) *Fleet {
 // it. See bgp.Config.
 func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 	select {
-	case f.bgpResetSlot <- struct{}{}:
-		return func() { <-f.bgpResetSlot }
+	case f.bgpResetSemaphore <- struct{}{}:
+		return func() { <-f.bgpResetSemaphore }
 	case <-ctx.Done():
 		return func() {}
 	}
@@ -122,7 +122,7 @@ func (f *Fleet) Start(run node.StartFunc) {
 	// The host sends heartbeats too, so that each node can tell whether it still reaches the API server.
 	if f.cfg.WitnessAddr.IsValid() {
 		heartbeats = append(heartbeats, heartbeat.New(heartbeat.Config{
-			Self:    f.witnessMember(),
+			Self:    f.hostHeartbeatMember(),
 			Key:     f.cfg.HeartbeatKey,
 			Members: func() []heartbeat.Member { return f.heartbeatMembers(f.source.Current()) },
 		}))
@@ -130,8 +130,8 @@ func (f *Fleet) Start(run node.StartFunc) {
 	}
 }
 
-// witnessMember returns the host's heartbeat identity. Its name is reserved, so it cannot collide with a node's.
-func (f *Fleet) witnessMember() heartbeat.Member {
+// hostHeartbeatMember returns the host's heartbeat identity. Its name is reserved, so it cannot collide with a node's.
+func (f *Fleet) hostHeartbeatMember() heartbeat.Member {
 	return heartbeat.Member{Name: "lan", Addr: f.cfg.WitnessAddr}
 }
 
@@ -153,15 +153,15 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.View.SetPeers(m.Peers)
-	n.hostLost = !m.WitnessReachable
-	n.resuming = false
+	n.isHostUnreachable = !m.WitnessReachable
+	n.isResumingFromPause = false
 	n.updateConnectivity()
 }
 
 // updateConnectivity freezes or resumes the node's view, and cuts or restores its API connections. n.mu must be held.
 func (n *Node) updateConnectivity() {
-	partitioned := n.hostLost || !n.cond.isLinkUp()
-	n.View.SetFrozen(partitioned || n.resuming || n.cond == conditionPaused)
+	partitioned := n.isHostUnreachable || !n.condition.isLinkUp()
+	n.View.SetFrozen(partitioned || n.isResumingFromPause || n.condition == conditionPaused)
 	n.uplink.setPartitioned(partitioned)
 }
 

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	reportInterval = 5 * time.Second  // how often AwaitReady prints what it is waiting for
-	readyTimeout   = 2 * time.Minute  // AwaitReady fails if nodes make no progress toward Ready for this long
-	errorTimeout   = 30 * time.Second // AwaitReady waits this long for component errors to clear
+	progressInterval      = 5 * time.Second  // how often AwaitReady prints what it is waiting for
+	readyTimeout          = 2 * time.Minute  // AwaitReady fails if nodes make no progress toward Ready for this long
+	componentErrorTimeout = 30 * time.Second // AwaitReady waits this long for component errors to clear
 )
 
 // ErrNotReady means that the nodes did not become Ready in time.
@@ -32,7 +32,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	reported := make(chan struct{})
 	go func() {
 		defer close(reported)
-		for wake.Sleep(reporting, reportInterval) == nil {
+		for wake.Sleep(reporting, progressInterval) == nil {
 			p.Printf("  waiting for %s", f.describePending())
 		}
 	}()
@@ -66,10 +66,10 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 	// Wait for a first result from each component, and then give errors some time to clear. If the first wait times out,
 	// the second one reports the components without a result.
 	_ = f.AwaitApplied(waitCtx)
-	waitCtx, cancel = context.WithTimeout(ctx, errorTimeout)
+	waitCtx, cancel = context.WithTimeout(ctx, componentErrorTimeout)
 	defer cancel()
 
-	err = f.cfg.Board.Wait(waitCtx, f.allComponents(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
+	err = f.cfg.Board.Wait(waitCtx, f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
 	if err != nil && ctx.Err() == nil {
 		p.Printf("  some components have errors (see `minato status`): %s", f.describePending())
 		return nil

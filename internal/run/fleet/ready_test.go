@@ -18,8 +18,9 @@ func TestUpSaysWhatItWaitsForAndDoesNotWaitForever(t *testing.T) {
 		took   time.Duration
 		says   []string
 	}{
-		"lasting": {0, errorTimeout, []string{"waiting for dns of node node1: no room", "some components have errors",
-			"no room"}},
+		"lasting": {0, componentErrorTimeout,
+			[]string{"waiting for dns of node node1: no room", "some components have errors",
+				"no room"}},
 		"passing": {7 * time.Second, 7 * time.Second, []string{"waiting for dns of node node1: no room"}},
 		"short":   {time.Second, time.Second, nil},
 	} {

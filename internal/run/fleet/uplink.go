@@ -11,11 +11,11 @@ import (
 type uplink struct {
 	connect func(context.Context) (net.Conn, error)
 
-	mu         sync.Mutex
-	linkCtx    context.Context // canceled when the node is partitioned
-	cancelLink context.CancelFunc
-	restored   chan struct{} // closed when the partition ends; nil while there is none
-	conns      map[*uplinkConn]bool
+	mu             sync.Mutex
+	linkCtx        context.Context // canceled when the node is partitioned
+	cancelLink     context.CancelFunc
+	partitionEnded chan struct{} // closed when the partition ends; nil while there is none
+	conns          map[*uplinkConn]bool
 }
 
 func newUplink(connect func(context.Context) (net.Conn, error)) *uplink {
@@ -29,11 +29,11 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	for {
 		u.mu.Lock()
 		linkCtx := u.linkCtx
-		restored := u.restored
+		restored := u.partitionEnded
 		u.mu.Unlock()
 
 		if restored == nil { // the node is not partitioned
-			c, err := u.connectWhileUp(ctx, linkCtx)
+			c, err := u.connectUnlessPartitioned(ctx, linkCtx)
 			if linkCtx.Err() == nil || ctx.Err() != nil {
 				return c, err
 			}
@@ -48,8 +48,8 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// connectWhileUp connects and tracks the connection. It fails if the node is partitioned before the dial completes.
-func (u *uplink) connectWhileUp(ctx, linkCtx context.Context) (net.Conn, error) {
+// connectUnlessPartitioned connects and tracks the connection. It fails if the node is partitioned before the dial completes.
+func (u *uplink) connectUnlessPartitioned(ctx, linkCtx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(linkCtx, cancel)()
@@ -76,7 +76,7 @@ func (u *uplink) connectWhileUp(ctx, linkCtx context.Context) (net.Conn, error) 
 func (u *uplink) isPartitioned() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.restored != nil
+	return u.partitionEnded != nil
 }
 
 // setPartitioned starts or ends a partition. Starting one closes all open connections.
@@ -85,17 +85,17 @@ func (u *uplink) setPartitioned(partitioned bool) {
 	defer u.mu.Unlock()
 
 	switch {
-	case partitioned && u.restored == nil:
+	case partitioned && u.partitionEnded == nil:
 		u.cancelLink()
-		u.restored = make(chan struct{})
+		u.partitionEnded = make(chan struct{})
 		for c := range u.conns {
 			c.Conn.Close()
 		}
 		clear(u.conns)
-	case !partitioned && u.restored != nil:
+	case !partitioned && u.partitionEnded != nil:
 		u.linkCtx, u.cancelLink = context.WithCancel(context.Background())
-		close(u.restored)
-		u.restored = nil
+		close(u.partitionEnded)
+		u.partitionEnded = nil
 	}
 }
 

@@ -67,7 +67,7 @@ func (f *Fleet) awaitSnapshot(
 
 // awaitRevision waits until every reachable node has applied the revision of s.
 func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
-	err := f.cfg.Board.Wait(ctx, f.allComponents(func(e status.Entry) bool { return e.Applied >= s.Revision }))
+	err := f.cfg.Board.Wait(ctx, f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied >= s.Revision }))
 	if err != nil {
 		return fmt.Errorf("not every node has applied revision %d: %w", s.Revision, context.Cause(ctx))
 	}
@@ -76,12 +76,12 @@ func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
 
 // AwaitApplied blocks until every component on every reachable node has applied a revision or reported an error.
 func (f *Fleet) AwaitApplied(ctx context.Context) error {
-	return f.cfg.Board.Wait(ctx, f.allComponents(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
+	return f.cfg.Board.Wait(ctx, f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
 }
 
-// allComponents returns a condition for status.Board.Wait. It holds once all reachable nodes have reported and ok is
+// allComponentsSatisfy returns a condition for status.Board.Wait. It holds once all reachable nodes have reported and ok is
 // true for each of their components. Cluster-wide components, such as address allocation, are ignored.
-func (f *Fleet) allComponents(ok func(status.Entry) bool) func([]status.Entry) bool {
+func (f *Fleet) allComponentsSatisfy(ok func(status.Entry) bool) func([]status.Entry) bool {
 	return func(entries []status.Entry) bool {
 		reported := map[string]bool{}
 		for _, e := range entries {

@@ -17,12 +17,12 @@ type Family struct {
 
 // The default ranges. The IPv6 ranges are unique local addresses (RFC 4193) modeled on the IPv4 ones.
 var (
-	defaults4 = Family{
+	defaultIPv4Ranges = Family{
 		NodeCIDR:    netip.MustParsePrefix("172.30.0.0/24"),
 		PodCIDR:     netip.MustParsePrefix("10.244.0.0/16"),
 		ServiceCIDR: netip.MustParsePrefix("10.96.0.0/12"),
 	}
-	defaults6 = Family{
+	defaultIPv6Ranges = Family{
 		IPv6:        true,
 		NodeCIDR:    netip.MustParsePrefix("fd00:172:30::/64"),
 		PodCIDR:     netip.MustParsePrefix("fd00:10:244::/56"),
@@ -31,13 +31,13 @@ var (
 )
 
 // prefixLimits holds the longest allowed prefix of each range, and the prefix length of a single node's pod range.
-type prefixLimits struct{ node, pods, service, nodePods int }
+type prefixLimits struct{ maxNodeCIDRBits, maxPodCIDRBits, maxServiceCIDRBits, nodePodCIDRBits int }
 
 func (f Family) prefixLimits() prefixLimits {
 	if f.IPv6 {
-		return prefixLimits{node: 116, pods: 64, service: 125, nodePods: 64}
+		return prefixLimits{maxNodeCIDRBits: 116, maxPodCIDRBits: 64, maxServiceCIDRBits: 125, nodePodCIDRBits: 64}
 	}
-	return prefixLimits{node: 28, pods: 24, service: 29, nodePods: 24}
+	return prefixLimits{maxNodeCIDRBits: 28, maxPodCIDRBits: 24, maxServiceCIDRBits: 29, nodePodCIDRBits: 24}
 }
 
 // displayName returns "IPv4" or "IPv6", for use in messages.
@@ -83,9 +83,9 @@ func SetRanges(families []Family, flag string, given []netip.Prefix, field func(
 
 // withDefaults fills in missing ranges with the defaults.
 func (f Family) withDefaults() Family {
-	defaults := defaults4
+	defaults := defaultIPv4Ranges
 	if f.IPv6 {
-		defaults = defaults6
+		defaults = defaultIPv6Ranges
 	}
 	f.NodeCIDR = prefixOrDefault(f.NodeCIDR, defaults.NodeCIDR)
 	f.PodCIDR = prefixOrDefault(f.PodCIDR, defaults.PodCIDR)
@@ -106,7 +106,7 @@ func prefixOrDefault(p, fallback netip.Prefix) netip.Prefix {
 func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 	limits := f.prefixLimits()
 	if hostIsNode {
-		limits.node = f.NodeCIDR.Addr().BitLen()
+		limits.maxNodeCIDRBits = f.NodeCIDR.Addr().BitLen()
 	}
 
 	ranges := []struct {
@@ -114,9 +114,9 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 		prefix netip.Prefix
 		max    int
 	}{
-		{flag: "--node-cidr", prefix: f.NodeCIDR, max: limits.node},
-		{flag: "--pod-cidr", prefix: f.PodCIDR, max: limits.pods},
-		{flag: "--service-cidr", prefix: f.ServiceCIDR, max: limits.service},
+		{flag: "--node-cidr", prefix: f.NodeCIDR, max: limits.maxNodeCIDRBits},
+		{flag: "--pod-cidr", prefix: f.PodCIDR, max: limits.maxPodCIDRBits},
+		{flag: "--service-cidr", prefix: f.ServiceCIDR, max: limits.maxServiceCIDRBits},
 	}
 
 	for i, r := range ranges {
@@ -133,10 +133,10 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 	}
 
 	// Count the per-node ranges in the pod range, up to 2^16. NodePodCIDR skips the first one unless it is the only one.
-	capacity := 1 << min(limits.nodePods-f.PodCIDR.Bits(), 16)
-	if (nodeCount >= capacity && f.PodCIDR.Bits() < limits.nodePods) || nodeCount > capacity {
+	capacity := 1 << min(limits.nodePodCIDRBits-f.PodCIDR.Bits(), 16)
+	if (nodeCount >= capacity && f.PodCIDR.Bits() < limits.nodePodCIDRBits) || nodeCount > capacity {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,
-			limits.nodePods, nodeCount)
+			limits.nodePodCIDRBits, nodeCount)
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func (f Family) firstNodeAddr() netip.Addr {
 // NodePodCIDR returns the i-th pod range for a node, counted from 0. It skips the first subnet of PodCIDR, unless that
 // is the only one.
 func (f Family) NodePodCIDR(i int) netip.Prefix {
-	bits := f.prefixLimits().nodePods
+	bits := f.prefixLimits().nodePodCIDRBits
 	if f.PodCIDR.Bits() == bits {
 		return f.PodCIDR
 	}

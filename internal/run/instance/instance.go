@@ -40,12 +40,12 @@ type Instance struct {
 
 var validName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$`)
 
-// runDir is the parent of every instance's run directory.
-const runDir = "/run/minato"
+// runDirParent is the parent of every instance's run directory.
+const runDirParent = "/run/minato"
 
 // ListNames lists the instances that have run since the machine was booted, sorted.
 func ListNames() (names []string) {
-	entries, err := os.ReadDir(runDir)
+	entries, err := os.ReadDir(runDirParent)
 	if err != nil {
 		return nil // no instance has run yet
 	}
@@ -62,15 +62,15 @@ func New(name, stateDir string) (Instance, error) {
 		return Instance{}, fmt.Errorf("invalid --name %q; use at most 32 lower-case letters, digits and dashes", name)
 	}
 
-	i := Instance{Name: name, RunDir: filepath.Join(runDir, name)}
-	lastDir, err := os.ReadFile(i.runPath(stateDirFile))
+	i := Instance{Name: name, RunDir: filepath.Join(runDirParent, name)}
+	lastDir, err := os.ReadFile(i.runPath(stateDirRecordFile))
 	switch {
 	case stateDir != "":
 		abs, err := filepath.Abs(stateDir)
 		if err != nil {
 			return Instance{}, fmt.Errorf("find --state-dir: %w", err)
 		}
-		i.StateDir = i.preferLastPath(abs)
+		i.StateDir = i.preferRecordedPath(abs)
 	case err == nil:
 		i.StateDir = string(lastDir)
 	default:
@@ -81,11 +81,11 @@ func New(name, stateDir string) (Instance, error) {
 
 // Names of the instance's own files.
 const (
-	stateDirFile   = "state-dir"            // in RunDir; contains the path of StateDir
-	lockFile       = "lock"                 // in RunDir
-	configFile     = "instance.json"        // in StateDir
-	conditionsFile = "node-conditions.json" // in StateDir
-	markerFile     = ".minato"              // in StateDir; keeps `minato delete` from removing foreign directories
+	stateDirRecordFile  = "state-dir"            // in RunDir; contains the path of StateDir
+	lockFile            = "lock"                 // in RunDir
+	configFile          = "instance.json"        // in StateDir
+	nodeConditionsFile  = "node-conditions.json" // in StateDir
+	ownershipMarkerFile = ".minato"              // in StateDir; keeps `minato delete` from removing foreign directories
 )
 
 func (i Instance) statePath(file string) string { return filepath.Join(i.StateDir, file) }
@@ -145,7 +145,7 @@ func (i Instance) MakeDirs() error {
 	}
 
 	// A directory without minato's marker file may be used only if it is empty.
-	if _, err := os.Stat(i.statePath(markerFile)); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(i.statePath(ownershipMarkerFile)); errors.Is(err, fs.ErrNotExist) {
 		entries, err := os.ReadDir(i.StateDir)
 		if err != nil {
 			return fmt.Errorf("look into the state folder: %w", err)
@@ -155,7 +155,7 @@ func (i Instance) MakeDirs() error {
 		}
 
 		// Only the marker's existence matters. Sync it, so that it survives a power cut if any other file does.
-		err = os.WriteFile(i.statePath(markerFile), []byte(i.Name+"\n"), 0o600)
+		err = os.WriteFile(i.statePath(ownershipMarkerFile), []byte(i.Name+"\n"), 0o600)
 		if err := errors.Join(err, atomicfile.SyncDir(i.StateDir)); err != nil {
 			return fmt.Errorf("mark the state folder: %w", err)
 		}
@@ -164,7 +164,7 @@ func (i Instance) MakeDirs() error {
 	if err := os.MkdirAll(i.RunDir, 0o755); err != nil {
 		return fmt.Errorf("make the run folder: %w", err)
 	}
-	if err := os.WriteFile(i.runPath(stateDirFile), []byte(i.StateDir), 0o644); err != nil {
+	if err := os.WriteFile(i.runPath(stateDirRecordFile), []byte(i.StateDir), 0o644); err != nil {
 		return fmt.Errorf("remember the state folder: %w", err)
 	}
 	return nil
@@ -172,13 +172,13 @@ func (i Instance) MakeDirs() error {
 
 // CheckStateDir fails if the instance's process or pods are running with a different state directory. podsRun reports
 // whether the named instance has running pods; if it is nil, only the process is checked.
-func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
-	path, same := i.lastStateDir(i.StateDir)
+func (i Instance) CheckStateDir(hasRunningPods func(name string) bool) error {
+	path, same := i.recordedStateDir(i.StateDir)
 	if path == "" || same {
 		return nil
 	}
 
-	running := i.isLocked() || (podsRun != nil && podsRun(i.Name))
+	running := i.isLocked() || (hasRunningPods != nil && hasRunningPods(i.Name))
 	if !running {
 		return nil
 	}
@@ -186,19 +186,19 @@ func (i Instance) CheckStateDir(podsRun func(name string) bool) error {
 		ErrAlreadyRunning, path)
 }
 
-// preferLastPath returns the path used at the last start if it names the same directory as dir, and dir otherwise. The
+// preferRecordedPath returns the path used at the last start if it names the same directory as dir, and dir otherwise. The
 // spelling matters, because the running containerd is identified by that path.
-func (i Instance) preferLastPath(dir string) string {
-	if path, same := i.lastStateDir(dir); same {
+func (i Instance) preferRecordedPath(dir string) string {
+	if path, same := i.recordedStateDir(dir); same {
 		return path
 	}
 	return dir
 }
 
-// lastStateDir returns the state directory of the last start, and whether dir is the same directory. The path is empty
+// recordedStateDir returns the state directory of the last start, and whether dir is the same directory. The path is empty
 // if that directory no longer exists.
-func (i Instance) lastStateDir(dir string) (path string, same bool) {
-	record, _ := os.ReadFile(i.runPath(stateDirFile))
+func (i Instance) recordedStateDir(dir string) (path string, isSameDir bool) {
+	record, _ := os.ReadFile(i.runPath(stateDirRecordFile))
 	last, err := os.Stat(string(record))
 	if err != nil {
 		return "", false
@@ -225,7 +225,7 @@ func (i Instance) HandoverSocket() string { return i.runPath("handover.sock") }
 // marker file.
 func (i Instance) RemoveStateDir(keep ...string) error {
 	// Without the marker, the directory is either gone already or not minato's.
-	if _, err := os.Stat(i.statePath(markerFile)); err != nil {
+	if _, err := os.Stat(i.statePath(ownershipMarkerFile)); err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("look into the state folder: %w", err)
 		}
@@ -237,7 +237,7 @@ func (i Instance) RemoveStateDir(keep ...string) error {
 
 	// Remove the marker last, so that an interrupted removal can be retried. The marker also carries the lock of the state
 	// directory.
-	err := removeExcept(i.StateDir, append(keep, i.statePath(markerFile)))
+	err := removeExcept(i.StateDir, append(keep, i.statePath(ownershipMarkerFile)))
 	if err == nil && len(keep) == 0 {
 		err = os.RemoveAll(i.StateDir)
 	}
@@ -370,7 +370,7 @@ func (i Instance) SaveConfig(c Config) error {
 
 // LoadNodeConditions reads the conditions that SaveNodeConditions last wrote; nil if there are none.
 func (i Instance) LoadNodeConditions() (conditions map[string]string, err error) {
-	b, err := os.ReadFile(i.statePath(conditionsFile))
+	b, err := os.ReadFile(i.statePath(nodeConditionsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -379,14 +379,14 @@ func (i Instance) LoadNodeConditions() (conditions map[string]string, err error)
 	}
 	if err := json.Unmarshal(b, &conditions); err != nil {
 		return nil, fmt.Errorf("%s is damaged; remove it, and all nodes start as healthy: %w",
-			i.statePath(conditionsFile), err)
+			i.statePath(nodeConditionsFile), err)
 	}
 	return conditions, nil
 }
 
 // SaveNodeConditions saves the conditions of the nodes, such as "stopped", by name for the next start.
 func (i Instance) SaveNodeConditions(conditions map[string]string) error {
-	return writeJSON(i.statePath(conditionsFile), conditions)
+	return writeJSON(i.statePath(nodeConditionsFile), conditions)
 }
 
 // keyLen is the length of a key for HMAC-SHA256.

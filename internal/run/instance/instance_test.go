@@ -334,7 +334,7 @@ func TestAnInstanceThatRunsKeepsItsStateFolder(t *testing.T) {
 	if err := errors.Join(err, os.Symlink(i.StateDir, linked.StateDir), linked.CheckStateDir(podsRun)); err != nil {
 		t.Fatal(err)
 	}
-	if got := i.preferLastPath(linked.StateDir); got != i.StateDir {
+	if got := i.preferRecordedPath(linked.StateDir); got != i.StateDir {
 		t.Errorf("a link to the folder becomes %s", got)
 	}
 	if err := linked.MakeDirs(); err != nil {

@@ -63,7 +63,7 @@ func (i Instance) lockStateDir() (*os.File, error) {
 	const attempts, pause = 50, 20 * time.Millisecond
 	for attempt := range attempts {
 		// Lock the marker file, not the directory, which other users could open and lock too.
-		f, err := lockfile.LockExisting(i.statePath(markerFile))
+		f, err := lockfile.LockExisting(i.statePath(ownershipMarkerFile))
 		if errors.Is(err, fs.ErrNotExist) && attempt == 0 {
 			return nil, nil
 		}

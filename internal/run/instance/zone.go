@@ -56,12 +56,12 @@ func (c Config) checkZone() error {
 	return nil
 }
 
-// zoneFile stores the owners of contested names; see lanzone.Zone.ContestedOwners.
-const zoneFile = "lan-zone.json"
+// zoneOwnersFile stores the owners of contested names; see lanzone.Zone.ContestedOwners.
+const zoneOwnersFile = "lan-zone.json"
 
 // LoadZoneOwners returns the owners that SaveZoneOwners last wrote, or nil if there are none.
 func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
-	b, err := os.ReadFile(i.statePath(zoneFile))
+	b, err := os.ReadFile(i.statePath(zoneOwnersFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -73,5 +73,5 @@ func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
 
 // SaveZoneOwners saves the namespace of each contested name of the zone for the next start.
 func (i Instance) SaveZoneOwners(owners map[string]string) error {
-	return writeJSON(i.statePath(zoneFile), owners)
+	return writeJSON(i.statePath(zoneOwnersFile), owners)
 }

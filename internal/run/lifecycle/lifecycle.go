@@ -24,8 +24,8 @@ type Process struct {
 	sockets     *handover.Set
 	log         *slog.Logger
 
-	work, serving sync.WaitGroup
-	closers       []func()
+	runGroup, serveGroup sync.WaitGroup
+	closers              []func()
 }
 
 // New returns a Process that stops when ctx is done, or when any component returns early.
@@ -46,13 +46,13 @@ func (p *Process) Context() context.Context { return p.ctx }
 
 // Run starts f in a goroutine. Its context is canceled when the process begins to shut down.
 func (p *Process) Run(name string, f func(context.Context) error) {
-	p.work.Go(func() { p.runComponent(p.ctx, name, f) })
+	p.runGroup.Go(func() { p.runComponent(p.ctx, name, f) })
 }
 
 // Serve is like Run, but keeps f running during a handover. f must listen only on sockets from the handover.Set,
 // because the next process uses them at the same time.
 func (p *Process) Serve(name string, f func(context.Context) error) {
-	p.serving.Go(func() { p.runComponent(p.servingCtx, name, f) })
+	p.serveGroup.Go(func() { p.runComponent(p.servingCtx, name, f) })
 }
 
 // runComponent runs f, and stops the process if f returns before ctx is done.
@@ -85,9 +85,9 @@ func (p *Process) Err() error {
 // Shutdown waits for the components to return, and then calls the cleanup functions. During a handover, it does not
 // wait for components started with Serve.
 func (p *Process) Shutdown() {
-	p.work.Wait()
+	p.runGroup.Wait()
 	if !p.sockets.HasSuccessor() {
-		p.serving.Wait()
+		p.serveGroup.Wait()
 	}
 	for i := len(p.closers) - 1; i >= 0; i-- {
 		p.closers[i]()
@@ -115,7 +115,7 @@ func (p *Process) Wait(path string, awaitRelease func()) error {
 
 	if handedOver {
 		p.stopServing()
-		p.serving.Wait()
+		p.serveGroup.Wait()
 		return nil
 	}
 

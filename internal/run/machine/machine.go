@@ -33,29 +33,29 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 		return cfg, nil, errors.New("--host allows only one node, this machine")
 	}
 
-	var node instance.Node
+	var previous instance.Node
 	if len(cfg.Nodes) == 1 {
-		node = cfg.Nodes[0]
+		previous = cfg.Nodes[0]
 	}
 
-	if node.Name == "" {
+	if previous.Name == "" {
 		name, err := os.Hostname()
 		if err != nil {
 			return cfg, nil, fmt.Errorf("get the name of this machine: %w", err)
 		}
-		node.Name = strings.ToLower(name)
+		previous.Name = strings.ToLower(name)
 	}
 
 	families := append([]instance.Family{}, cfg.Families...)
 	updated := instance.Node{
-		Name:          node.Name,
-		ExplicitAddrs: node.ExplicitAddrs,
-		PreviousAddrs: slices.Clone(node.PreviousAddrs),
+		Name:          previous.Name,
+		ExplicitAddrs: previous.ExplicitAddrs,
+		PreviousAddrs: slices.Clone(previous.PreviousAddrs),
 	}
 
 	var routers []netip.Addr
 	for i, f := range families {
-		p := addrPreference(cfg, node, i)
+		p := addrPreference(cfg, previous, i)
 		network, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, p)
 		if err != nil {
 			return cfg, nil, err
@@ -182,14 +182,14 @@ func NewNeighbors(hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), 
 		OnChange: onChange,
 		Log:      log,
 		Probe: func(ctx context.Context, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
-			return probeOwners(ctx, hostAddrs, addrs)
+			return probeMACAddrs(ctx, hostAddrs, addrs)
 		},
 	})
 }
 
-// probeOwners returns the MAC address of each of addrs that is in use. It probes on the interface of the host address
+// probeMACAddrs returns the MAC address of each of addrs that is in use. It probes on the interface of the host address
 // of the same IP family.
-func probeOwners(ctx context.Context, hostAddrs, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
+func probeMACAddrs(ctx context.Context, hostAddrs, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 	ownersByAddr := map[netip.Addr]lan.MAC{}
 	for _, hostAddr := range hostAddrs {
 		var family []netip.Addr

@@ -29,7 +29,7 @@ func (s *Server) handleInspect(_ context.Context, subject string, params url.Val
 	}
 
 	// The remaining subjects need the proxy component.
-	p, err := s.proxyProcess()
+	p, err := s.requireProxyProcess()
 	if err != nil {
 		return err
 	}

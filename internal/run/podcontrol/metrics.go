@@ -15,12 +15,12 @@ import (
 // Metrics returns a collector for the same data that `minato status` evaluates, so that alerts and the CLI agree. If
 // metalLB is set, the collector also exports metrics under MetalLB's names.
 func (s *Server) Metrics(metalLB bool) prometheus.Collector {
-	return collector{server: s, metalLB: metalLB}
+	return collector{server: s, exportMetalLBMetrics: metalLB}
 }
 
 type collector struct {
-	server  *Server
-	metalLB bool
+	server               *Server
+	exportMetalLBMetrics bool
 }
 
 // Describe sends no descriptors, because the set of metrics depends on the enabled components and on leadership.
@@ -36,24 +36,24 @@ func (m collector) Collect(out chan<- prometheus.Metric) {
 	snapshot := p.Node.Snapshot()
 	g := gaugeWriter(out)
 	g.writeHealth(r, p.IngressClass)
-	g.writeDNS(snapshot)
+	g.writeDNSEndpointCount(snapshot)
 	if p.ProxyService != (model.ServiceName{}) && snapshot.Complete {
 		g.set("minato_ingress_service_endpoints", "Endpoints of the Service in front of the pods of a class.",
 			countServingAddrs(snapshot.Service(p.ProxyService), model.TCP), "class", p.IngressClass)
 	}
 
-	g.writeAddresses(r)
+	g.writeLoadBalancerAddrs(r)
 	// Only the leader exports the cluster-wide metrics, so that they appear once.
 	reportsAgents := r.Serves(report.ComponentController) ||
 		r.Serves(report.ComponentProxy) ||
 		r.Serves(report.ComponentLoadBalancer)
 	if r.Leader && reportsAgents {
-		g.writeAgents(snapshot)
+		g.writeAgentReadiness(snapshot)
 	}
 	if r.Leader && r.Serves(report.ComponentIngress) {
-		g.writeCertificates(snapshot)
+		g.writeCertificateExpiry(snapshot)
 	}
-	if m.metalLB && r.Serves(report.ComponentLoadBalancer) {
+	if m.exportMetalLBMetrics && r.Serves(report.ComponentLoadBalancer) {
 		g.writeMetalLB(r, snapshot)
 	}
 }
@@ -97,7 +97,7 @@ func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 		// The controller allocates load balancer addresses, but announces none.
 		onlyAllocates := component == report.ComponentLoadBalancer && r.Serves(report.ComponentController)
 		if !onlyAllocates {
-			g.set("minato_serving", "1 if the process is ready for a job.", boolToFloat(!faults[partNotReady]),
+			g.set("minato_serving", "1 if the process is ready for a job.", boolToFloat(!faults[notReadyProblemName]),
 				"component", component, "class", classLabel)
 		}
 		g.set("minato_leader", "1 if the process does a job's work for the whole cluster.", boolToFloat(r.Leader),
@@ -110,9 +110,9 @@ func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 	}
 }
 
-// writeDNS writes the number of cluster DNS endpoints, whichever DNS server they run. If the Service kube-dns does not
+// writeDNSEndpointCount writes the number of cluster DNS endpoints, whichever DNS server they run. If the Service kube-dns does not
 // exist, it uses the first Service with port 53 in the same namespace, because RKE2 uses a different name.
-func (g gaugeWriter) writeDNS(s *model.Snapshot) {
+func (g gaugeWriter) writeDNSEndpointCount(s *model.Snapshot) {
 	svc := s.Service(model.DNSService)
 	for other := range s.ServicesInNamespace(model.DNSService.Namespace) {
 		if svc == nil && slices.ContainsFunc(other.Frontends, func(f model.Frontend) bool { return f.Addr.Port() == 53 }) {
@@ -139,9 +139,9 @@ func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	return float64(len(addrs))
 }
 
-// writeAgents writes the number of ready agents, and the Ready nodes that lack one. It relies on the API, because
+// writeAgentReadiness writes the number of ready agents, and the Ready nodes that lack one. It relies on the API, because
 // agents cannot be scraped while kube-proxy holds their port.
-func (g gaugeWriter) writeAgents(s *model.Snapshot) {
+func (g gaugeWriter) writeAgentReadiness(s *model.Snapshot) {
 	ready := 0
 	for n := range s.Nodes() {
 		lacksAgent := s.LacksAgent(n.Name)
@@ -154,7 +154,7 @@ func (g gaugeWriter) writeAgents(s *model.Snapshot) {
 	g.set("minato_ready_agents", "Nodes that have a ready agent.", float64(ready))
 }
 
-func (g gaugeWriter) writeAddresses(r report.Pod) {
+func (g gaugeWriter) writeLoadBalancerAddrs(r report.Pod) {
 	for _, a := range r.Addresses {
 		if a.IsCertainlyUnannounced() {
 			g.set("minato_address_unannounced", "1 for each load balancer address that no node can announce.", 1,
@@ -171,9 +171,9 @@ func (g gaugeWriter) writeAddresses(r report.Pod) {
 	}
 }
 
-// writeCertificates writes the earliest certificate expiry of each Ingress and Gateway, and of the default
+// writeCertificateExpiry writes the earliest certificate expiry of each Ingress and Gateway, and of the default
 // certificates.
-func (g gaugeWriter) writeCertificates(s *model.Snapshot) {
+func (g gaugeWriter) writeCertificateExpiry(s *model.Snapshot) {
 	type object struct{ kind, namespace, name string }
 	earliest := map[object]time.Time{}
 	add := func(o object, certificates ...*model.Certificate) {

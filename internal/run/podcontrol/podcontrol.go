@@ -87,8 +87,8 @@ func (s *Server) SetProcess(p Process) { s.process.Store(&p) }
 
 var errNotServing = errors.New("the agent does not serve its node now; `minato status` says why")
 
-// proxyProcess returns the current Process, or an error unless it is serving with the proxy component.
-func (s *Server) proxyProcess() (*Process, error) {
+// requireProxyProcess returns the current Process, or an error unless it is serving with the proxy component.
+func (s *Server) requireProxyProcess() (*Process, error) {
 	p := s.process.Load()
 	if p.Node == nil {
 		return nil, errNotServing
@@ -113,7 +113,7 @@ func (s *Server) handleShow(_ context.Context, view string, q controlsocket.Quer
 
 // handleDiff writes the differences between the kernel and the plan as a JSON array of strings.
 func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Writer) (int, error) {
-	p, err := s.proxyProcess()
+	p, err := s.requireProxyProcess()
 	if err != nil {
 		return 0, err
 	}
@@ -127,7 +127,7 @@ func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Wri
 // handleFlows writes one JSON object per flow and line. The CLI adds client pod names, because agents may not read
 // pods.
 func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
-	p, err := s.proxyProcess()
+	p, err := s.requireProxyProcess()
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 	"minato/internal/sys/version"
 )
 
-// partNotReady is the name under which a report lists the error of Process.CheckReady.
-const partNotReady = "not ready"
+// notReadyProblemName is the name under which a report lists the error of Process.CheckReady.
+const notReadyProblemName = "not ready"
 
 // buildReport collects the current state of the process for `minato status`.
 func (p *Process) buildReport() report.Pod {
@@ -39,7 +39,7 @@ func (p *Process) buildReport() report.Pod {
 	if p.CheckReady != nil {
 		readyErr = p.CheckReady()
 	}
-	addProblem(partNotReady, readyErr)
+	addProblem(notReadyProblemName, readyErr)
 
 	// Rejected credentials are a problem; other rejected requests are only a warning.
 	if p.APIDenials != nil {
@@ -68,7 +68,7 @@ func (p *Process) buildReport() report.Pod {
 	for _, c := range report.ComponentStatuses(p.Board, snapshot) {
 		switch {
 		case !r.Leader && isLeaderComponent(c.Component): // stale entries from when this process was the leader
-		case p.waitsForKubeProxy(c): // expected until kube-proxy is removed, so only a warning
+		case p.isBlockedByKubeProxy(c): // expected until kube-proxy is removed, so only a warning
 			r.Warnings = append(r.Warnings, report.ComponentError{
 				Node:  c.Node,
 				Part:  c.Component,
@@ -124,9 +124,9 @@ func linkDownWarnings(s *model.Snapshot, node string) (warnings []report.Compone
 	return warnings
 }
 
-// waitsForKubeProxy reports whether a component fails only because kube-proxy still holds the health check node ports.
+// isBlockedByKubeProxy reports whether a component fails only because kube-proxy still holds the health check node ports.
 // That is expected between installation and cutover, and kube-proxy answers the checks meanwhile.
-func (p *Process) waitsForKubeProxy(c report.ComponentStatus) bool {
+func (p *Process) isBlockedByKubeProxy(c report.ComponentStatus) bool {
 	if c.Component != "health" || !strings.Contains(c.Error, syscall.EADDRINUSE.Error()) {
 		return false
 	}

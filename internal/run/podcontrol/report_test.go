@@ -37,7 +37,7 @@ func TestRejectedCredentialsAreAFaultOfAPodThatStaysReady(t *testing.T) {
 		client.CoreV1().RESTClient().Get().Resource("services").Do(t.Context())
 		r := p.buildReport()
 		if f := r.Faults(); len(f) != step.faults || len(r.Warnings) != step.warnings ||
-			len(f) > 0 && f[0].Part == partNotReady {
+			len(f) > 0 && f[0].Part == notReadyProblemName {
 			t.Errorf("after status %d: got the faults %v and the warnings %v", step.status, f, r.Warnings)
 		}
 	}

@@ -18,25 +18,25 @@ type sandbox struct {
 	pod *kube.PolicySubject // nil while it is unknown
 }
 
-// memberIndex maps IP addresses to the pods that own them, and tracks which addresses have changed.
-type memberIndex struct {
+// podIndex maps IP addresses to the pods that own them, and tracks which addresses have changed.
+type podIndex struct {
 	pods, namespaces *kube.Tracker[kube.PolicySubject] // nil without policies
 
 	dnsAddrs         []netip.Addr
 	nodesByProxyAddr map[netip.Addr]string // the node name for each proxy source address
 	proxyPods        []netpol.VirtualPod   // as of the last takeChanges
 
-	byID       map[string]*sandbox
-	byPod      map[model.ObjectName][]*sandbox
-	byAddr     map[netip.Addr]*sandbox
-	staleAddrs map[netip.Addr]bool
+	sandboxesByID   map[string]*sandbox
+	sandboxesByPod  map[model.ObjectName][]*sandbox
+	sandboxesByAddr map[netip.Addr]*sandbox
+	staleAddrs      map[netip.Addr]bool
 }
 
-func newMemberIndex(nodes []kernel.Node) *memberIndex {
-	m := &memberIndex{
-		byID:             map[string]*sandbox{},
-		byPod:            map[model.ObjectName][]*sandbox{},
-		byAddr:           map[netip.Addr]*sandbox{},
+func newPodIndex(nodes []kernel.Node) *podIndex {
+	m := &podIndex{
+		sandboxesByID:    map[string]*sandbox{},
+		sandboxesByPod:   map[model.ObjectName][]*sandbox{},
+		sandboxesByAddr:  map[netip.Addr]*sandbox{},
 		staleAddrs:       map[netip.Addr]bool{},
 		nodesByProxyAddr: map[netip.Addr]string{},
 	}
@@ -54,61 +54,61 @@ func newMemberIndex(nodes []kernel.Node) *memberIndex {
 }
 
 // setTrackers replaces the pod and namespace trackers. A new tracker reports all objects in its first set of changes.
-func (m *memberIndex) setTrackers(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
+func (m *podIndex) setTrackers(pods, namespaces *kube.Tracker[kube.PolicySubject]) {
 	m.pods = pods
 	m.namespaces = namespaces
 	m.proxyPods = nil
 }
 
 // addSandbox adds a sandbox, and evicts any older sandbox with the same ID or one of its addresses.
-func (m *memberIndex) addSandbox(s model.Sandbox) {
+func (m *podIndex) addSandbox(s model.Sandbox) {
 	m.removeSandbox(s.ID)
 	next := &sandbox{Sandbox: s}
-	m.byID[s.ID] = next
-	m.byPod[s.Pod] = append(m.byPod[s.Pod], next)
+	m.sandboxesByID[s.ID] = next
+	m.sandboxesByPod[s.Pod] = append(m.sandboxesByPod[s.Pod], next)
 
 	for _, a := range s.Addrs {
-		if former := m.byAddr[a]; former != nil {
+		if former := m.sandboxesByAddr[a]; former != nil {
 			m.removeSandbox(former.ID)
 		}
-		m.byAddr[a] = next
+		m.sandboxesByAddr[a] = next
 		m.staleAddrs[a] = true
 	}
 }
 
-func (m *memberIndex) removeSandbox(id string) {
-	s := m.byID[id]
+func (m *podIndex) removeSandbox(id string) {
+	s := m.sandboxesByID[id]
 	if s == nil {
 		return
 	}
 
-	delete(m.byID, id)
-	m.byPod[s.Pod] = slices.DeleteFunc(m.byPod[s.Pod], func(o *sandbox) bool { return o == s })
-	if len(m.byPod[s.Pod]) == 0 {
-		delete(m.byPod, s.Pod)
+	delete(m.sandboxesByID, id)
+	m.sandboxesByPod[s.Pod] = slices.DeleteFunc(m.sandboxesByPod[s.Pod], func(o *sandbox) bool { return o == s })
+	if len(m.sandboxesByPod[s.Pod]) == 0 {
+		delete(m.sandboxesByPod, s.Pod)
 	}
 
 	for _, a := range s.Addrs {
-		delete(m.byAddr, a)
+		delete(m.sandboxesByAddr, a)
 		m.staleAddrs[a] = true
 	}
 }
 
-func (m *memberIndex) isPodKnown(id string) bool { return m.byID[id].pod != nil }
+func (m *podIndex) isPodKnown(id string) bool { return m.sandboxesByID[id].pod != nil }
 
 // takeChanges returns the members that have changed since the last call, by address. A nil member is a deletion. While
 // pods are not watched, there are only deletions.
-func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*policy.Member {
+func (m *podIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*policy.Member {
 	changes := map[netip.Addr]*policy.Member{}
 	if m.pods != nil {
 		for name := range m.pods.TakeChanges() {
-			m.markStale(m.byPod[name])
+			m.markStale(m.sandboxesByPod[name])
 		}
 
 		// A member includes its namespace's labels, so a changed namespace affects all pods in it.
 		namespaces := m.namespaces.TakeChanges()
 		if len(namespaces) > 0 {
-			for name, sandboxes := range m.byPod {
+			for name, sandboxes := range m.sandboxesByPod {
 				if namespaces[model.ObjectName{Name: name.Namespace}] != nil {
 					m.markStale(sandboxes)
 				}
@@ -123,7 +123,7 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 	}
 
 	for a := range m.staleAddrs {
-		changes[a] = m.memberFor(m.byAddr[a])
+		changes[a] = m.memberFor(m.sandboxesByAddr[a])
 	}
 
 	// Use a new map, because a cleared one would keep its largest size.
@@ -133,7 +133,7 @@ func (m *memberIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]
 	return changes
 }
 
-func (m *memberIndex) markStale(sandboxes []*sandbox) {
+func (m *podIndex) markStale(sandboxes []*sandbox) {
 	for _, s := range sandboxes {
 		for _, a := range s.Addrs {
 			m.staleAddrs[a] = true
@@ -142,7 +142,7 @@ func (m *memberIndex) markStale(sandboxes []*sandbox) {
 }
 
 // memberFor returns the policy member for a sandbox, or nil if the sandbox is gone or its pod is unknown.
-func (m *memberIndex) memberFor(s *sandbox) *policy.Member {
+func (m *podIndex) memberFor(s *sandbox) *policy.Member {
 	if s == nil || m.pods == nil {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (m *memberIndex) memberFor(s *sandbox) *policy.Member {
 	}
 }
 
-func (m *memberIndex) namespaceLabels(namespace string) map[string]string {
+func (m *podIndex) namespaceLabels(namespace string) map[string]string {
 	if n := m.namespaces.Get(model.ObjectName{Name: namespace}); n != nil {
 		return n.Labels
 	}
@@ -170,7 +170,7 @@ func (m *memberIndex) namespaceLabels(namespace string) map[string]string {
 
 // addVirtualPods adds placeholder members for DNS and the Ingress proxy to changes. They are not real pods, but
 // policies can select them.
-func (m *memberIndex) addVirtualPods(changes map[netip.Addr]*policy.Member) {
+func (m *podIndex) addVirtualPods(changes map[netip.Addr]*policy.Member) {
 	pod := func(s netpol.VirtualPod) *netpol.Pod { return s.Pod(m.namespaceLabels(s.Namespace)) }
 	for _, a := range m.dnsAddrs {
 		changes[a] = &policy.Member{Name: "DNS", Pod: pod(netpol.DNSPod()), IsPlaceholder: true}

@@ -40,20 +40,20 @@ type Config struct {
 // Enforcer keeps the kernel in sync with the NetworkPolicies. It is safe for concurrent use.
 type Enforcer struct {
 	*kernel.Applier
-	cfg      Config
-	policies *kube.Tracker[kube.Policy]
-	changed  wake.Signal // triggers a sync
-	applied  wake.Signal // triggers maintenance and reporting after a sync
-	reported wake.Signal // the result of Engine may have changed
-	ctx      context.Context
-	cancel   context.CancelFunc
-	watches  sync.WaitGroup
+	cfg             Config
+	policies        *kube.Tracker[kube.Policy]
+	syncNeeded      wake.Signal // triggers a sync
+	syncFinished    wake.Signal // triggers maintenance and reporting after a sync
+	statusPublished wake.Signal // the result of Engine may have changed
+	ctx             context.Context
+	cancel          context.CancelFunc
+	watches         sync.WaitGroup
 
 	mu              sync.Mutex
 	knownPolicies   map[model.ObjectName]*model.NetworkPolicy // before expandProxyRules
 	proxyListeners  netpol.ProxyListeners
 	pendingPolicies map[model.ObjectName]*model.NetworkPolicy // not yet passed to the Applier
-	members         *memberIndex
+	podIndex        *podIndex
 	stopPodWatches  context.CancelFunc // nil while pods and namespaces are not watched
 	syncErr         error              // result of the last sync
 }
@@ -68,20 +68,20 @@ func New(cfg Config) (*Enforcer, error) {
 	e := &Enforcer{
 		Applier:         applier,
 		cfg:             cfg,
-		changed:         wake.New(),
-		applied:         wake.New(),
-		reported:        wake.New(),
+		syncNeeded:      wake.New(),
+		syncFinished:    wake.New(),
+		statusPublished: wake.New(),
 		knownPolicies:   map[model.ObjectName]*model.NetworkPolicy{},
 		pendingPolicies: map[model.ObjectName]*model.NetworkPolicy{},
-		members:         newMemberIndex(cfg.Nodes),
+		podIndex:        newPodIndex(cfg.Nodes),
 	}
 
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	for _, s := range cfg.Sandboxes {
-		e.members.addSandbox(s)
+		e.podIndex.addSandbox(s)
 	}
 
-	e.policies = kube.TrackPolicies(e.changed.Notify)
+	e.policies = kube.TrackPolicies(e.syncNeeded.Notify)
 	e.watches.Go(func() { e.policies.Run(e.ctx, cfg.Client) })
 	return e, nil
 }
@@ -120,17 +120,17 @@ func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 func (e *Enforcer) attachAndSync(ctx context.Context, s model.Sandbox) (podKnown bool, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.members.addSandbox(s)
+	e.podIndex.addSandbox(s)
 	err = e.syncLocked(ctx)
-	return e.stopPodWatches == nil || e.members.isPodKnown(s.ID), err
+	return e.stopPodWatches == nil || e.podIndex.isPodKnown(s.ID), err
 }
 
 // Detach removes a sandbox whose interface has been deleted.
 func (e *Enforcer) Detach(id string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.members.removeSandbox(id)
-	e.changed.Notify()
+	e.podIndex.removeSandbox(id)
+	e.syncNeeded.Notify()
 }
 
 // Sync blocks until every write that the API server has accepted so far is enforced.
@@ -154,7 +154,7 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	// Let runMaintenance report the result.
 	defer func() {
 		e.syncErr = err
-		e.applied.Notify()
+		e.syncFinished.Notify()
 	}()
 
 	if err := e.policies.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
@@ -180,19 +180,19 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 
 	// Pods and namespaces are watched only while policies exist.
 	if len(e.knownPolicies) > 0 {
-		if err := e.awaitMembers(ctx); err != nil {
+		if err := e.awaitPodsAndNamespaces(ctx); err != nil {
 			return err
 		}
 		e.expandProxyRules()
 	} else if e.stopPodWatches != nil {
 		e.stopPodWatches()
 		e.stopPodWatches = nil
-		e.members.setTrackers(nil, nil)
+		e.podIndex.setTrackers(nil, nil)
 	}
 
 	changes := policy.Changes{
 		Policies: e.pendingPolicies,
-		Members:  e.members.takeChanges(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
+		Members:  e.podIndex.takeChanges(netpol.ProxyPods(e.cfg.Source.Current().TakenOverConfigs)),
 	}
 
 	e.pendingPolicies = map[model.ObjectName]*model.NetworkPolicy{}
@@ -203,7 +203,7 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 // it first marks the affected policies as pending.
 func (e *Enforcer) expandProxyRules() {
 	proxyPods := netpol.ProxyPodsWithListeners(e.cfg.Source.Current())
-	listeners := netpol.NewProxyListeners(proxyPods, e.members.namespaceLabels)
+	listeners := netpol.NewProxyListeners(proxyPods, e.podIndex.namespaceLabels)
 	if !reflect.DeepEqual(listeners, e.proxyListeners) {
 		for name, p := range e.knownPolicies {
 			if !reflect.DeepEqual(listeners.Expand(*p), e.proxyListeners.Expand(*p)) {
@@ -220,22 +220,22 @@ func (e *Enforcer) expandProxyRules() {
 	}
 }
 
-// awaitMembers watches pods and namespaces, and waits until they and the snapshot are up to date.
-func (e *Enforcer) awaitMembers(ctx context.Context) error {
+// awaitPodsAndNamespaces watches pods and namespaces, and waits until they and the snapshot are up to date.
+func (e *Enforcer) awaitPodsAndNamespaces(ctx context.Context) error {
 	if e.stopPodWatches == nil {
-		pods := kube.TrackPods(e.changed.Notify)
-		namespaces := kube.TrackNamespaces(e.changed.Notify)
+		pods := kube.TrackPods(e.syncNeeded.Notify)
+		namespaces := kube.TrackNamespaces(e.syncNeeded.Notify)
 		watching, stop := context.WithCancel(e.ctx)
 		e.watches.Go(func() { pods.Run(watching, e.cfg.Client) })
 		e.watches.Go(func() { namespaces.Run(watching, e.cfg.Client) })
 		e.stopPodWatches = stop
-		e.members.setTrackers(pods, namespaces)
+		e.podIndex.setTrackers(pods, namespaces)
 	}
 
-	if err := e.members.pods.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
+	if err := e.podIndex.pods.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
-	if err := e.members.namespaces.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
+	if err := e.podIndex.namespaces.WaitForSync(ctx, e.cfg.LastWriteVersion); err != nil {
 		return err
 	}
 
@@ -260,7 +260,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-e.changed:
+		case <-e.syncNeeded:
 		}
 	}
 }
@@ -278,11 +278,11 @@ func (e *Enforcer) runMaintenance(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-e.applied:
+		case <-e.syncFinished:
 		case <-reconcileTimer:
 			reconcileTimer = nil
 			err = e.Reconcile()
-			e.changed.Notify() // retries a failed sync, and picks up new Ingress classes
+			e.syncNeeded.Notify() // retries a failed sync, and picks up new Ingress classes
 		}
 
 		start := time.Now()

@@ -16,8 +16,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// statusPart names the Enforcer in `minato status`.
-const statusPart = "network policies"
+// statusRowName names the Enforcer in `minato status`.
+const statusRowName = "network policies"
 
 // Engine returns the enforcement state that `minato explain` needs.
 func (e *Enforcer) Engine() *netpol.EngineState {
@@ -73,7 +73,7 @@ func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 		r.lastLoggedErr = ""
 	} else {
 		findings = append(findings, status.Observation{
-			Part:   statusPart,
+			Part:   statusRowName,
 			Broken: true,
 			Text: "cannot apply the changes: " + err.Error() +
 				"; to do without NetworkPolicies, run `minato up --replace --network-policy off`",
@@ -85,16 +85,16 @@ func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 	}
 
 	if text := r.Warning(); text != "" {
-		findings = append(findings, status.Observation{Part: statusPart, Text: text})
+		findings = append(findings, status.Observation{Part: statusRowName, Text: text})
 	}
 
-	r.cfg.Board.SetFindings(statusPart, append(findings, r.reportQuarantined()...)...)
-	r.reported.Notify()
+	r.cfg.Board.SetFindings(statusRowName, append(findings, r.reportOversizedPolicies()...)...)
+	r.statusPublished.Notify()
 	return err == nil && r.policies.Len() == 0
 }
 
-// reportQuarantined records Events and returns findings for the policies that fail closed because they are too large.
-func (r *reporter) reportQuarantined() (findings []status.Observation) {
+// reportOversizedPolicies records Events and returns findings for the policies that fail closed because they are too large.
+func (r *reporter) reportOversizedPolicies() (findings []status.Observation) {
 	problems := events.ProblemsByObject{}
 	var texts []string
 	for name, reason := range r.QuarantinedPolicies() {
@@ -106,10 +106,10 @@ func (r *reporter) reportQuarantined() (findings []status.Observation) {
 		}
 	}
 
-	r.events.Replace(statusPart, 0, problems)
+	r.events.Replace(statusRowName, 0, problems)
 	slices.Sort(texts)
 	for _, text := range plural.Truncate(texts, 3) {
-		findings = append(findings, status.Observation{Part: statusPart, Text: text})
+		findings = append(findings, status.Observation{Part: statusRowName, Text: text})
 	}
 	return findings
 }
@@ -124,7 +124,7 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-e.reported:
+		case <-e.statusPublished:
 		case <-retry:
 		}
 

@@ -14,29 +14,29 @@ import (
 // holds tunnel connections until startup has finished, so that replacing the process delays clients instead of refusing
 // them.
 type Gate struct {
-	services tunnel.ServiceDialer
-	handler  atomic.Pointer[http.ServeMux]
-	open     chan struct{}
-	stopped  <-chan struct{}
+	services       tunnel.ServiceDialer
+	controlHandler atomic.Pointer[http.ServeMux]
+	opened         chan struct{}
+	stopped        <-chan struct{}
 }
 
 // NewGate returns a closed Gate. If ctx is done before the Gate opens, all connections are refused.
 func NewGate(ctx context.Context, services tunnel.ServiceDialer) *Gate {
-	return &Gate{services: services, open: make(chan struct{}), stopped: ctx.Done()}
+	return &Gate{services: services, opened: make(chan struct{}), stopped: ctx.Done()}
 }
 
 // Open lets connections pass. Call it once, when the instance knows all Services and pools.
-func (g *Gate) Open() { close(g.open) }
+func (g *Gate) Open() { close(g.opened) }
 
 func (g *Gate) awaitOpen(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
-	case <-g.open:
+	case <-g.opened:
 	case <-g.stopped:
 	}
 	// An open gate takes precedence over a stop, because a process that is being replaced still connects its last clients.
 	select {
-	case <-g.open:
+	case <-g.opened:
 		return nil
 	default:
 		return errors.New("the cluster has not started")
@@ -60,10 +60,10 @@ func (g *Gate) Dial(ctx context.Context, t tunnel.Target) (net.Conn, error) {
 }
 
 // SetHandler sets the handler for control requests that arrive through the API server instead of the control socket.
-func (g *Gate) SetHandler(handler *http.ServeMux) { g.handler.Store(handler) }
+func (g *Gate) SetHandler(handler *http.ServeMux) { g.controlHandler.Store(handler) }
 
 func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if handler := g.handler.Load(); handler != nil {
+	if handler := g.controlHandler.Load(); handler != nil {
 		handler.ServeHTTP(w, r)
 	} else {
 		http.Error(w, "the cluster is starting; try again in a moment", http.StatusServiceUnavailable)

@@ -29,8 +29,8 @@ type Ports struct {
 	Board   *status.Board
 	Log     *slog.Logger
 
-	APIListeners []net.Listener // set by Open
-	ingress      []net.Listener
+	APIListeners     []net.Listener // set by Open
+	ingressListeners []net.Listener
 }
 
 // Open opens the listeners. It runs before the network starts, so that a port conflict leaves the host unchanged. It
@@ -79,7 +79,7 @@ func (p *Ports) Open(cfg instance.Config) error {
 				<-ctx.Done()
 				return l.Close()
 			})
-			p.ingress = append(p.ingress, externalOnlyListener{Listener: l, clusterRanges: clusterRanges})
+			p.ingressListeners = append(p.ingressListeners, externalOnlyListener{Listener: l, clusterRanges: clusterRanges})
 		}
 	}
 	return nil
@@ -109,7 +109,7 @@ func (l externalOnlyListener) Accept() (net.Conn, error) {
 
 // Forward starts forwarding the published HTTP and HTTPS ports to the Ingress Service.
 func (p *Ports) Forward(lan tunnel.ServiceDialer) {
-	if len(p.ingress) == 0 {
+	if len(p.ingressListeners) == 0 {
 		return
 	}
 
@@ -151,7 +151,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 			HalfCloseTimeout: portforward.UntrustedHalfCloseTimeout,
 		})
 
-		for _, l := range p.ingress {
+		for _, l := range p.ingressListeners {
 			target := tunnel.Target{
 				Namespace: model.IngressService.Namespace,
 				Service:   model.IngressService.Name,

@@ -31,7 +31,7 @@ func stopPods(ctx context.Context, inst instance.Instance, maxGrace time.Duratio
 
 	var pods []kubelet.RunningPod
 	for _, n := range cfg.Nodes {
-		node := fillShutdown(kubelet.Shutdown{
+		node := withStateDirAndWarnings(kubelet.Shutdown{
 			NodeName:       n.Name,
 			Address:        n.Addrs[0],
 			Runtime:        runtime,
@@ -61,23 +61,23 @@ func stopPods(ctx context.Context, inst instance.Instance, maxGrace time.Duratio
 func StopRemovedNodePods(ctx context.Context, inst instance.Instance, node kubelet.Shutdown,
 	p *progress.Reporter) error {
 	node.Netns = netns.FromPath(nodes.NetnsPath(inst.Name, node.NodeName))
-	pods, err := fillShutdown(node, inst, p).RunningPods(ctx)
+	pods, err := withStateDirAndWarnings(node, inst, p).RunningPods(ctx)
 	if len(pods) > 0 {
 		stopWithProgress(ctx, pods, p)
 	}
 	return err
 }
 
-// fillShutdown returns node with its state directory and warning callback set.
-func fillShutdown(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
+// withStateDirAndWarnings returns node with its state directory and warning callback set.
+func withStateDirAndWarnings(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
 	node.StateDir = inst.NodeDir(node.NodeName)
 	node.Warn = func(pod, message string) { p.Printf("  warning: pod %s: %s", pod, message) }
 	return node
 }
 
 const (
-	reportInterval  = 5 * time.Second // how often to print the pods that are still stopping
-	maxReportedPods = 3               // how many of them to name
+	progressInterval = 5 * time.Second // how often to print the pods that are still stopping
+	maxReportedPods  = 3               // how many of them to name
 )
 
 // stopWithProgress stops pods in parallel, and periodically prints which ones it is still waiting for.
@@ -94,7 +94,7 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 		}()
 	}
 
-	report := time.Tick(reportInterval)
+	report := time.Tick(progressInterval)
 	for len(pods) > 0 {
 		select {
 		case pod := <-stopped:

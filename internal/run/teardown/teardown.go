@@ -64,7 +64,7 @@ func DownInProcess(
 	}
 
 	stopInstance()
-	unlock, err := stopWithoutRestart(ctx, inst, p)
+	unlock, err := stopProcessAndBootUnit(ctx, inst, p)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func Delete(ctx context.Context, inst instance.Instance, keepImages bool, out io
 		p.Printf("continuing without the configuration: %v", err)
 	}
 
-	unlock, err := stopWithoutRestart(ctx, inst, p)
+	unlock, err := stopProcessAndBootUnit(ctx, inst, p)
 	if err != nil {
 		return err
 	}
@@ -156,15 +156,15 @@ func removeIfEmpty(dir string) error {
 	return err
 }
 
-const restartWarning = "  warning: systemd may start the cluster again: %v"
+const restartWarningFormat = "  warning: systemd may start the cluster again: %v"
 
-// stopWithoutRestart is like StopProcess, but also stops a systemd unit that is about to start the instance.
+// stopProcessAndBootUnit is like StopProcess, but also stops a systemd unit that is about to start the instance.
 // StopProcess misses such a unit, which holds no lock while it waits for the network or for a retry.
-func stopWithoutRestart(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
+func stopProcessAndBootUnit(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
 	unlock, err = StopProcess(ctx, inst, p)
 	if err == nil && inst.Name == instance.DefaultName && systemd.Available() {
 		if err := systemd.StopServiceWithArgs(ctx, instance.BootUnit, "up"); err != nil {
-			p.Printf(restartWarning, err)
+			p.Printf(restartWarningFormat, err)
 		}
 	}
 	return unlock, err
@@ -225,7 +225,7 @@ func terminateProcess(ctx context.Context, pid int, p *progress.Reporter) error 
 			return nil
 		}
 		if err != nil {
-			p.Printf(restartWarning, err)
+			p.Printf(restartWarningFormat, err)
 		}
 	}
 	return unix.Kill(pid, unix.SIGTERM)

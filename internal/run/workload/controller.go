@@ -28,7 +28,7 @@ type ControllerConfig struct {
 func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 	pools := w.Controller.Pools
 	components := []string{report.ComponentController}
-	w.builder.Update(func(b *source.Batch) {
+	w.snapshotBuilder.Update(func(b *source.Batch) {
 		b.Restrictions.AgentService = model.ServiceName{Namespace: w.AgentNamespace, Name: model.AgentServiceName}
 		if pools != nil {
 			b.LoadBalancing = *pools
@@ -37,7 +37,7 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 	})
 
 	c.CheckReady = func() error {
-		if pools != nil && w.builder.Current().LoadBalancing == nil {
+		if pools != nil && w.snapshotBuilder.Current().LoadBalancing == nil {
 			return errors.New("the configuration of load balancers has not been read")
 		}
 		return nil
@@ -45,13 +45,13 @@ func (w *workload) addController(c *node.Config) ([]string, kube.WatchOptions) {
 
 	w.allocator = allocator.Allocator{
 		API:             w.api,
-		Builder:         w.builder,
+		Builder:         w.snapshotBuilder,
 		HeartbeatSource: c.Source,
 		NodeName:        w.Controller.NodeName,
 		Pools:           pools,
 	}
 
-	w.arrivalCount = func() uint64 { return 0 } // the controller has no clients to drain
+	w.clientCount = func() uint64 { return 0 } // the controller has no clients to drain
 	secretWriter := &agentsecret.Writer{API: w.api, Namespace: w.AgentNamespace, HeartbeatKey: w.Controller.HeartbeatKey}
 	w.Run("shared values", secretWriter.Run)
 

@@ -31,19 +31,19 @@ const (
 
 // drain blocks until the pod no longer receives new clients, or for at most maxDrainTime.
 func (w *workload) drain() {
-	snapshot := w.builder.Current()
+	snapshot := w.snapshotBuilder.Current()
 	state := findEndpointState(snapshot, w.PodAddrs)
-	if !state.listed && w.arrivalCount() == 0 { // the pod never received traffic
+	if !state.isEndpoint && w.clientCount() == 0 { // the pod never received traffic
 		return
 	}
 
 	w.Log.Info("draining: the pod serves until no new clients come")
 	start := time.Now()
-	d := drainer{startedAt: start, lastReadyAt: start, lastArrivalAt: start, minDuration: w.pod.Lameduck()}
+	d := drainer{startedAt: start, lastReadyAt: start, lastNewClientAt: start, minDuration: w.pod.Lameduck()}
 
 	// Every 100 ms, refresh the pod's endpoint state and adjust its readiness, until it has drained.
-	for !d.update(time.Now(), state, w.arrivalCount()) {
-		if s := w.builder.Current(); s != snapshot {
+	for !d.update(time.Now(), state, w.clientCount()) {
+		if s := w.snapshotBuilder.Current(); s != snapshot {
 			snapshot = s
 			state = findEndpointState(s, w.PodAddrs)
 		}
@@ -57,17 +57,17 @@ func (w *workload) drain() {
 
 // endpointState summarizes how the pod appears in EndpointSlices.
 type endpointState struct {
-	listed bool // the pod is an endpoint of some Service, in any condition
-	ready  bool // proxies choose the pod for new connections
-	// lastInService is true if the pod is still serving for a Service that has no other ready endpoint. Proxies then keep
+	isEndpoint bool // the pod is an endpoint of some Service, in any condition
+	ready      bool // proxies choose the pod for new connections
+	// isLastInService is true if the pod is still serving for a Service that has no other ready endpoint. Proxies then keep
 	// using the pod.
-	lastInService bool
+	isLastInService bool
 	// servesUDP is true if the pod is still serving a UDP port. A flow from a fixed source port sticks to a serving
 	// endpoint, even a terminating one.
 	servesUDP bool
-	// lastOnNode is true if the pod is its node's last endpoint for a LoadBalancer Service with traffic policy Local. The
+	// isLastOnNode is true if the pod is its node's last endpoint for a LoadBalancer Service with traffic policy Local. The
 	// node's health check already fails, but the load balancer keeps sending clients until it notices.
-	lastOnNode bool
+	isLastOnNode bool
 }
 
 // shouldFailReadiness reports whether the draining pod should fail its readiness probe. Failing the probe moves UDP
@@ -76,7 +76,7 @@ type endpointState struct {
 // The last endpoint must keep passing the probe, because a node drops load balancer connections once no endpoint is
 // serving.
 func (e endpointState) shouldFailReadiness() bool {
-	return (e.servesUDP || e.ready) && !e.lastInService && !e.lastOnNode
+	return (e.servesUDP || e.ready) && !e.isLastInService && !e.isLastOnNode
 }
 
 // findEndpointState looks up the pod in all Services, because anyone can add a Service that selects it, as NodeLocal
@@ -88,7 +88,7 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				continue
 			}
 
-			state.listed = true
+			state.isEndpoint = true
 			if !svc.Proxied || (!b.Ready && !b.Serving) {
 				continue
 			}
@@ -105,10 +105,10 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 			// Each flag is set if it holds for any Service. With publishNotReadyAddresses an endpoint is always ready, so the
 			// drain must not wait for that to change.
 			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
-			state.lastInService = state.lastInService || !otherReady
+			state.isLastInService = state.isLastInService || !otherReady
 			state.servesUDP = state.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))
 			isLocalLoadBalancer := svc.Type == model.TypeLoadBalancer && svc.ExternalTrafficPolicy == model.Local
-			state.lastOnNode = state.lastOnNode || (!otherReadyOnNode && isLocalLoadBalancer)
+			state.isLastOnNode = state.isLastOnNode || (!otherReadyOnNode && isLocalLoadBalancer)
 		}
 	}
 	return state
@@ -123,25 +123,25 @@ func isHTTP3Port(s *model.Snapshot, port uint16) bool {
 
 // drainer decides when a pod has drained.
 type drainer struct {
-	startedAt     time.Time
-	minDuration   time.Duration // measured from startedAt
-	lastReadyAt   time.Time     // when the pod was last a ready endpoint
-	lastArrivalAt time.Time     // when the last new client arrived
-	arrivals      uint64
+	startedAt       time.Time
+	minDuration     time.Duration // measured from startedAt
+	lastReadyAt     time.Time     // when the pod was last a ready endpoint
+	lastNewClientAt time.Time     // when the last new client arrived
+	clientCount     uint64
 }
 
 // update records the current endpoint state and client count, and reports whether the pod has drained.
-func (d *drainer) update(now time.Time, e endpointState, arrivals uint64) (drained bool) {
+func (d *drainer) update(now time.Time, e endpointState, clientCount uint64) (drained bool) {
 	if e.ready {
 		d.lastReadyAt = now
 	}
-	if arrivals != d.arrivals {
-		d.arrivals = arrivals
-		d.lastArrivalAt = now
+	if clientCount != d.clientCount {
+		d.clientCount = clientCount
+		d.lastNewClientAt = now
 	}
 
 	minDuration := d.minDuration
-	if e.lastOnNode {
+	if e.isLastOnNode {
 		minDuration = max(minDuration, loadBalancerDelay)
 	}
 
@@ -151,7 +151,7 @@ func (d *drainer) update(now time.Time, e endpointState, arrivals uint64) (drain
 	}
 
 	proxiesUpdated := now.Sub(d.lastReadyAt) >= proxyUpdateDelay
-	quiet := now.Sub(d.lastArrivalAt) >= quietPeriod
+	quiet := now.Sub(d.lastNewClientAt) >= quietPeriod
 	return elapsed >= minDuration && proxiesUpdated && quiet
 }
 

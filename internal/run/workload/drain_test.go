@@ -26,8 +26,8 @@ func TestHowLongAPodDrains(t *testing.T) {
 		"the API cannot be reached":      {readyFor: time.Hour, want: maxDrainTime},
 	} {
 		began, took := time.Now(), time.Duration(0)
-		d := drainer{startedAt: began, lastReadyAt: began, lastArrivalAt: began, minDuration: c.lameduck}
-		for !d.update(began.Add(took), endpointState{ready: took <= c.readyFor, lastOnNode: c.local},
+		d := drainer{startedAt: began, lastReadyAt: began, lastNewClientAt: began, minDuration: c.lameduck}
+		for !d.update(began.Add(took), endpointState{ready: took <= c.readyFor, isLastOnNode: c.local},
 			uint64(min(took, c.busyFor))) {
 			took += s
 		}
@@ -72,7 +72,7 @@ func TestWhenADrainingPodTurnsUnready(t *testing.T) {
 			e.SetService(svc)
 			e.SetTakenOverConfigs([]*model.ProxyConfig{{Streams: []model.Stream{{Port: 28015, Protocol: model.UDP}}}})
 		}), []netip.Addr{self})
-		if !e.listed || e.shouldFailReadiness() != c.unready || e.lastOnNode != c.local {
+		if !e.isEndpoint || e.shouldFailReadiness() != c.unready || e.isLastOnNode != c.local {
 			t.Errorf("%s: %+v, unready: %t", name, e, e.shouldFailReadiness())
 		}
 	}

@@ -21,13 +21,13 @@ func (w *workload) leaseName() model.ObjectName {
 	return model.ObjectName{Namespace: model.DNSService.Namespace, Name: "minato-dns"}
 }
 
-// startLeader takes part in the leader election until stopCtx is done.
-func (w *workload) startLeader(stopCtx context.Context) {
+// startLeaderElection takes part in the leader election until stopCtx is done.
+func (w *workload) startLeaderElection(stopCtx context.Context) {
 	election := leader.Election{
 		Client:         w.api.Client,
 		Lease:          w.leaseName(),
 		Identity:       w.PodName,
-		CandidateCount: w.candidateCount,
+		CandidateCount: w.leaderCandidateCount,
 	}
 
 	w.Run("leader election", func(ctx context.Context) error {
@@ -45,10 +45,10 @@ func (w *workload) startLeader(stopCtx context.Context) {
 	})
 }
 
-// candidateCount returns 0 until the pod has synced enough to lead, and 1 afterwards. A Deployment has few pods, so all
+// leaderCandidateCount returns 0 until the pod has synced enough to lead, and 1 afterwards. A Deployment has few pods, so all
 // of them are candidates.
-func (w *workload) candidateCount() int {
-	s := w.builder.Current()
+func (w *workload) leaderCandidateCount() int {
+	s := w.snapshotBuilder.Current()
 	if s.DNSSynced || s.IngressesSynced || (w.Controller != nil && w.pod.Ready() == nil) {
 		return 1
 	}
@@ -80,14 +80,14 @@ func (w *workload) runAsLeader(ctx context.Context) {
 	}
 
 	if w.Ingress != nil && w.Ingress.EnableGatewayAPI {
-		writers = append(writers, w.writeGateways)
+		writers = append(writers, w.runGatewayStatusWriter)
 	}
 	w.api.RunWriters(ctx, writers...)
 }
 
-// writeGateways runs the Gateway status writer. It stands by while the class's proxy Service points to the agents,
+// runGatewayStatusWriter runs the Gateway status writer. It stands by while the class's proxy Service points to the agents,
 // which then write the status.
-func (w *workload) writeGateways(ctx context.Context) error {
+func (w *workload) runGatewayStatusWriter(ctx context.Context) error {
 	cfg := gateway.Config{
 		API:                 w.api,
 		GatewayClass:        w.Ingress.Class,

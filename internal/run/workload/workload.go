@@ -84,15 +84,15 @@ type IngressConfig struct {
 type workload struct {
 	Config
 	*lifecycle.Process
-	builder   *source.Builder
-	api       statuswriter.API
-	dns       *node.DNS           // only in a DNS pod
-	allocator allocator.Allocator // only in the controller
-	pod       *node.Pod
+	snapshotBuilder *source.Builder
+	api             statuswriter.API
+	dns             *node.DNS           // only in a DNS pod
+	allocator       allocator.Allocator // only in the controller
+	pod             *node.Pod
 
 	isLeader           atomic.Bool
 	targetPortsChanged wake.Signal   // the proxy has opened or closed a port
-	arrivalCount       func() uint64 // counts new connections or queries, for draining
+	clientCount        func() uint64 // counts new connections or queries, for draining
 }
 
 // Run serves until ctx ends, and then drains.
@@ -102,7 +102,7 @@ func Run(ctx context.Context, cfg Config) error {
 	// The components do not stop with ctx, because they must keep serving during the drain.
 	w := &workload{
 		Config:             cfg,
-		builder:            source.NewBuilder(),
+		snapshotBuilder:    source.NewBuilder(),
 		targetPortsChanged: wake.New(),
 		Process:            lifecycle.New(context.WithoutCancel(ctx), sockets, cfg.Log),
 	}
@@ -142,7 +142,7 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 
 	events, stop := statuswriter.StartEventRecorder(client)
 	w.OnClose(stop)
-	w.api = statuswriter.API{Client: client, Source: w.builder, Board: new(status.Board), Log: w.Log, Events: events}
+	w.api = statuswriter.API{Client: client, Source: w.snapshotBuilder, Board: new(status.Board), Log: w.Log, Events: events}
 
 	limits := connlimit.New(w.Log, node.BaseMemory)
 	sockets.WrapListeners(limits.Listener)
@@ -196,29 +196,29 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 		if watchOpts.LoadBalancing { // also resolve the API servers' addresses, so that no Service is allocated one
 			api := kube.APIAddrResolver{
 				Client:             client,
-				Builder:            w.builder,
+				Builder:            w.snapshotBuilder,
 				ExtraHosts:         w.APIServers,
 				Log:                w.Log,
 				FirstLookupTimeout: kube.LongLookupTimeout,
 			}
 			return api.Run(ctx, watchOpts)
 		}
-		return kube.Run(ctx, client, w.builder, watchOpts)
+		return kube.Run(ctx, client, w.snapshotBuilder, watchOpts)
 	})
 
 	w.pod.Start(w.Run, w.Serve)
-	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.builder) })
+	w.Run("revisions", func(ctx context.Context) error { return w.api.Board.Follow(ctx, w.snapshotBuilder) })
 	process.Node = w.pod.Node()
 	process.CheckReady = w.pod.Ready
 	control.SetProcess(process)
-	w.startLeader(ctx)
+	w.startLeaderElection(ctx)
 	w.Log.Info("minato-agent runs", "pod", w.PodName, "addresses", addrs, "lease", w.leaseName())
 	return nil
 }
 
 // watchDeadNodes returns a snapshot source that omits the endpoints on nodes that the agents report as failed.
 func (w *workload) watchDeadNodes() apply.Source {
-	view := source.NewNodeView(w.builder, "")
+	view := source.NewNodeView(w.snapshotBuilder, "")
 	w.Run("peers", view.Run)
 	w.Run("silent nodes", func(ctx context.Context) error {
 		deadnodes.Watch(ctx, deadnodes.Config{Client: w.api.Client, Namespace: w.AgentNamespace, Log: w.Log}, view.SetPeers)
@@ -248,7 +248,7 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 		if !slices.Contains(ifaceAddrs, a) {
 			return nil, fmt.Errorf("the variable POD_IPS has %s, but no link of the pod has this address", a)
 		}
-		awaitAddr(a)
+		awaitBindableAddr(a)
 	}
 
 	loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
@@ -258,9 +258,9 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 	return w.PodAddrs, nil
 }
 
-// awaitAddr waits up to 5 s until a socket can bind to a. A new IPv6 address is unusable during duplicate address
+// awaitBindableAddr waits up to 5 s until a socket can bind to a. A new IPv6 address is unusable during duplicate address
 // detection.
-func awaitAddr(a netip.Addr) {
+func awaitBindableAddr(a netip.Addr) {
 	deadline := time.Now().Add(5 * time.Second)
 	for time.Now().Before(deadline) {
 		conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
@@ -296,16 +296,16 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 
 	w.dns, err = node.NewDNS(cfg)
 	c.DNS = w.dns
-	w.arrivalCount = w.dns.RequestCount
+	w.clientCount = w.dns.RequestCount
 	if w.DNS.ClaimQueries {
-		c.CheckReady = w.claimQueries()
+		c.CheckReady = w.startDNSPodLabeling()
 	}
 	return err
 }
 
-// claimQueries decides in the background whether the pod should receive cluster DNS queries, and retries on errors. The
+// startDNSPodLabeling decides in the background whether the pod should receive cluster DNS queries, and retries on errors. The
 // returned readiness check fails until the decision is made.
-func (w *workload) claimQueries() (checkReady func() error) {
+func (w *workload) startDNSPodLabeling() (checkReady func() error) {
 	var last atomic.Pointer[error]
 	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
 
@@ -326,7 +326,7 @@ func (w *workload) claimQueries() (checkReady func() error) {
 // addIngress adds the Ingress proxy to c, and counts its connections for draining.
 func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	ingress := w.Ingress
-	w.builder.Update(func(b *source.Batch) {
+	w.snapshotBuilder.Update(func(b *source.Batch) {
 		b.Restrictions.IngressPolicy = ingress.IngressPolicy
 		b.Restrictions.IngressClass = ingress.Class
 		b.Restrictions.TrustsProxies = ingress.TrustsProxies()
@@ -349,7 +349,7 @@ func (w *workload) addIngress(c *node.Config, limits *connlimit.Limits) {
 	}
 
 	accepted := new(atomic.Uint64)
-	w.arrivalCount = accepted.Load
+	w.clientCount = accepted.Load
 	c.Sockets.WrapListeners(func(name string, l net.Listener) net.Listener {
 		if strings.HasPrefix(name, "ingress/") { // health probes do not count as clients
 			l = countingListener{Listener: l, accepted: accepted}

@@ -100,7 +100,7 @@ func (z *Server) watchNames(ctx context.Context, zone *lanzone.Zone, onSynced fu
 			before := zone
 			zone = zone.Next(s)
 			if zone.ContestedOwnersChanged(before) {
-				z.recordContested(zone.ContestedOwners())
+				z.recordContestedNames(zone.ContestedOwners())
 			}
 			z.zone.Store(zone)
 			onSynced()
@@ -114,9 +114,9 @@ func (z *Server) watchNames(ctx context.Context, zone *lanzone.Zone, onSynced fu
 	}
 }
 
-// recordContested saves the owners of names that several namespaces claim. It reports only the first such name, because
+// recordContestedNames saves the owners of names that several namespaces claim. It reports only the first such name, because
 // any user can create many of them.
-func (z *Server) recordContested(owners map[string]string) {
+func (z *Server) recordContestedNames(owners map[string]string) {
 	if err := z.Instance.SaveZoneOwners(owners); err != nil {
 		z.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
 	}

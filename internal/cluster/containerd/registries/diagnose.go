@@ -35,7 +35,7 @@ var (
 func (d *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
 	// Replicas fail at the same time. Share one diagnosis, so that they do not each count against the pull limit.
 	key := fmt.Sprintf("%q", []string{image, login.Username, login.Password, message})
-	shared := d.diagnoses.DoChan(key, func() (any, error) {
+	shared := d.runningDiagnoses.DoChan(key, func() (any, error) {
 		return d.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil
 	})
 
@@ -55,7 +55,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 	}
 
 	// By default, repeat the first request of a pull, which resolves the image's name.
-	p := probe{method: http.MethodHead, object: "manifests/" + cmp.Or(digest, tag), login: login}
+	p := pullProbe{method: http.MethodHead, objectPath: "manifests/" + cmp.Or(digest, tag), login: login}
 	p.registry, p.repository, _ = strings.Cut(repository, "/")
 	settings := d.settingsOf(p.registry)
 	if settings.err != nil {
@@ -73,12 +73,12 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		}
 		digest = failed[2]
 		p.method = http.MethodGet
-		p.object = kind + "s/" + digest
+		p.objectPath = kind + "s/" + digest
 		action = "download " + kind + " " + digest
 		message = action + ": the request failed, and containerd does not report the cause"
 	}
 
-	if countsAsPull && d.wasReceived(digest) {
+	if countsAsPull && d.wasManifestDownloaded(digest) {
 		return message
 	}
 
@@ -86,7 +86,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 	var causes []string
 	var unchecked string
 	missingEverywhere := p.method == http.MethodHead // stays true if the image really does not exist
-	for _, h := range append(settings.hosts, settings.server) {
+	for _, h := range append(settings.hosts, settings.fallbackServer) {
 		if !h.hasCapability("pull") || (digest == "" && !h.hasCapability("resolve")) {
 			continue
 		}
@@ -94,7 +94,7 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 		err := p.send(ctx, h)
 		if err == nil {
 			if countsAsPull {
-				d.recordReceived(digest)
+				d.recordManifestDownload(digest)
 			}
 			return message
 		}
@@ -137,21 +137,21 @@ func (h host) hasCapability(capability string) bool {
 		slices.ContainsFunc(h.Capabilities, func(c string) bool { return strings.EqualFold(c, capability) })
 }
 
-// wasReceived reports whether the manifest was downloaded within manifestCacheTTL. It also drops expired entries.
-func (d *HostsDir) wasReceived(digest string) bool {
+// wasManifestDownloaded reports whether the manifest was downloaded within manifestCacheTTL. It also drops expired entries.
+func (d *HostsDir) wasManifestDownloaded(digest string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.receivedAt, func(_ string, at time.Time) bool { return time.Since(at) > manifestCacheTTL })
-	return !d.receivedAt[digest].IsZero()
+	maps.DeleteFunc(d.manifestDownloadedAt, func(_ string, at time.Time) bool { return time.Since(at) > manifestCacheTTL })
+	return !d.manifestDownloadedAt[digest].IsZero()
 }
 
-func (d *HostsDir) recordReceived(digest string) {
+func (d *HostsDir) recordManifestDownload(digest string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.receivedAt == nil {
-		d.receivedAt = map[string]time.Time{}
+	if d.manifestDownloadedAt == nil {
+		d.manifestDownloadedAt = map[string]time.Time{}
 	}
-	d.receivedAt[digest] = time.Now()
+	d.manifestDownloadedAt[digest] = time.Now()
 }
 
 // describeError returns a failure's cause and HTTP status. The cause names the host that failed, which may be a

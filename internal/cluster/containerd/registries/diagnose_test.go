@@ -88,7 +88,7 @@ func TestDiagnoseRarelyDownloadsAManifest(t *testing.T) {
 				t.Fatalf("%d pulls after %d pauses: %s", pulls.Load(), pauses, got)
 			}
 		}
-		f.receivedAt["sha256:0a"] = time.Now().Add(-2 * manifestCacheTTL)
+		f.manifestDownloadedAt["sha256:0a"] = time.Now().Add(-2 * manifestCacheTTL)
 	}
 }
 

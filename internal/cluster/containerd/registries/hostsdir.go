@@ -54,7 +54,7 @@ func collectErrors(registries map[string]registry) (errs []ConfigError) {
 		if err := registries[name].err; err != nil {
 			errs = append(errs, ConfigError{Err: err, Broken: true, registry: name})
 		}
-		for _, err := range registries[name].ignored {
+		for _, err := range registries[name].ignoredSettings {
 			errs = append(errs, ConfigError{Err: err, Broken: false, registry: name})
 		}
 	}
@@ -106,10 +106,10 @@ type HostsDir struct {
 	MirrorAuth     string // Authorization header for requests to that mirror
 	IsContainerdV1 bool   // write settings for containerd 1.x
 
-	mu         sync.Mutex
-	receivedAt map[string]time.Time // when Diagnose last downloaded each manifest, by digest
+	mu                   sync.Mutex
+	manifestDownloadedAt map[string]time.Time // when Diagnose last downloaded each manifest, by digest
 
-	diagnoses singleflight.Group
+	runningDiagnoses singleflight.Group
 }
 
 // Refresh calls Sync if the user has registry settings, and discards the problems and errors.

@@ -27,16 +27,16 @@ const (
 		types.DockerManifestSchema2 + ", */*"
 )
 
-// probe is one HTTP request of an image pull, which Diagnose repeats.
-type probe struct {
+// pullProbe is one HTTP request of an image pull, which Diagnose repeats.
+type pullProbe struct {
 	method               string
 	registry, repository string // such as docker.io and library/nginx
-	object               string // manifests/REFERENCE or blobs/DIGEST
+	objectPath           string // manifests/REFERENCE or blobs/DIGEST
 	login                authn.Basic
 }
 
 // requestURL returns the URL that containerd would request from a host.
-func (p probe) requestURL(h host) (*url.URL, error) {
+func (p pullProbe) requestURL(h host) (*url.URL, error) {
 	origin := p.registry
 	if origin == "docker.io" {
 		origin = "registry-1.docker.io"
@@ -51,7 +51,7 @@ func (p probe) requestURL(h host) (*url.URL, error) {
 		base.Path += "/v2"
 	}
 
-	u := &url.URL{Scheme: base.Scheme, Host: base.Host, Path: path.Join("/", base.Path, p.repository, p.object)}
+	u := &url.URL{Scheme: base.Scheme, Host: base.Host, Path: path.Join("/", base.Path, p.repository, p.objectPath)}
 	// The parameter ns tells a mirror which registry the image is from.
 	if u.Host != origin {
 		u.RawQuery = "ns=" + url.QueryEscape(p.registry)
@@ -60,7 +60,7 @@ func (p probe) requestURL(h host) (*url.URL, error) {
 }
 
 // send sends the request to a host, and returns nil if the host serves the object. It does not read the body.
-func (p probe) send(ctx context.Context, h host) error {
+func (p pullProbe) send(ctx context.Context, h host) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
@@ -120,7 +120,7 @@ func (p probe) send(ctx context.Context, h host) error {
 }
 
 // authorize closes a 401 response, and returns a transport that satisfies its authentication challenge.
-func (p probe) authorize(
+func (p pullProbe) authorize(
 	ctx context.Context, inner headerTransport, refusal *http.Response,
 ) (http.RoundTripper, error) {
 	// Ping is used only to parse the challenge. A real ping would ignore the configured scheme and path.

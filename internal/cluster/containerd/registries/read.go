@@ -25,10 +25,10 @@ import (
 
 // registry holds the settings from one registry's directory.
 type registry struct {
-	hosts   []host  // in the order in which they are tried
-	server  host    // tried last; without a URL, it is the registry itself
-	err     error   // why the directory cannot be used
-	ignored []error // warnings about settings that have no effect
+	hosts           []host  // in the order in which they are tried
+	fallbackServer  host    // tried last; without a URL, it is the registry itself
+	err             error   // why the directory cannot be used
+	ignoredSettings []error // warnings about settings that have no effect
 }
 
 // host holds the settings of one host in hosts.toml.
@@ -46,7 +46,7 @@ type host struct {
 	certificates []tls.Certificate
 }
 
-var capabilities = []string{"pull", "resolve", "push"}
+var allCapabilities = []string{"pull", "resolve", "push"}
 
 // stringList is a TOML value that is either a string or a list of strings.
 type stringList []string
@@ -102,20 +102,20 @@ func readRegistryDir(dir string) (r registry) {
 	unknown, err := r.parseHostsFile(text)
 	for _, key := range unknown {
 		name := redact.Text(key.String()) // it may start with the URL of a host
-		r.ignored = append(r.ignored, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
+		r.ignoredSettings = append(r.ignoredSettings, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
 	}
 
 	// containerd 1.6 also reads Docker-style certificate files if hosts.toml configures no hosts or certificates.
-	if err == nil && len(r.hosts)+len(r.server.CA)+len(r.server.Client) == 0 {
-		err = r.server.addDockerFiles(dir)
-		if err == nil && file == dir && len(r.server.CA)+len(r.server.Client) == 0 {
-			r.ignored = append(r.ignored, fmt.Errorf("%s has no effect; add a hosts.toml or a ca.crt", dir))
+	if err == nil && len(r.hosts)+len(r.fallbackServer.CA)+len(r.fallbackServer.Client) == 0 {
+		err = r.fallbackServer.addDockerCertFiles(dir)
+		if err == nil && file == dir && len(r.fallbackServer.CA)+len(r.fallbackServer.Client) == 0 {
+			r.ignoredSettings = append(r.ignoredSettings, fmt.Errorf("%s has no effect; add a hosts.toml or a ca.crt", dir))
 		}
 	}
 
-	err = cmp.Or(err, r.server.loadFiles(dir))
+	err = cmp.Or(err, r.fallbackServer.validateAndLoadCerts(dir))
 	for i := range r.hosts {
-		err = cmp.Or(err, r.hosts[i].loadFiles(dir))
+		err = cmp.Or(err, r.hosts[i].validateAndLoadCerts(dir))
 	}
 
 	if err != nil {
@@ -138,8 +138,8 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 		return nil, err
 	}
 
-	r.server = file.host
-	r.server.url = file.Server
+	r.fallbackServer = file.host
+	r.fallbackServer.url = file.Server
 	// Walk the keys in the file's order, because that is the order in which hosts are tried.
 	for _, key := range meta.Keys() {
 		last := len(key) - 1
@@ -180,8 +180,8 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 	return unknown, nil
 }
 
-// addDockerFiles adds the CA and client certificates in dir, following the conventions of /etc/docker/certs.d.
-func (h *host) addDockerFiles(dir string) error {
+// addDockerCertFiles adds the CA and client certificates in dir, following the conventions of /etc/docker/certs.d.
+func (h *host) addDockerCertFiles(dir string) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		name := entry.Name()
@@ -209,7 +209,7 @@ func (h *host) validate() error {
 	}
 
 	for _, c := range h.Capabilities {
-		if c := strings.ToLower(c); !slices.Contains(capabilities, c) && c != "referrers" {
+		if c := strings.ToLower(c); !slices.Contains(allCapabilities, c) && c != "referrers" {
 			return fmt.Errorf("unknown capability %q; use pull, resolve or push", c)
 		}
 	}
@@ -233,9 +233,9 @@ func (h *host) parseURL() (*url.URL, error) {
 	return url.Parse(h.url)
 }
 
-// loadFiles validates the settings and loads the certificate files that they name. It also makes the client certificate
+// validateAndLoadCerts validates the settings and loads the certificate files that they name. It also makes the client certificate
 // paths absolute.
-func (h *host) loadFiles(dir string) error {
+func (h *host) validateAndLoadCerts(dir string) error {
 	if err := h.validate(); err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 	}
 	// With invalid settings, make the mirror the only server, so that no pull reaches the real registry.
 	if r.err != nil {
-		r = registry{server: mirror}
+		r = registry{fallbackServer: mirror}
 	}
 	if d.MirrorURL != "" {
 		r.hosts = slices.Insert(slices.Clone(r.hosts), 0, mirror)
@@ -34,17 +34,17 @@ func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 		h.writeTOML(&b, prefix)
 	}
 
-	if r.server.url != "" {
-		fmt.Fprintf(&b, "server = %s\n", encodeTOML(r.server.url))
+	if r.fallbackServer.url != "" {
+		fmt.Fprintf(&b, "server = %s\n", encodeTOML(r.fallbackServer.url))
 	}
-	write("", r.server)
+	write("", r.fallbackServer)
 
 	// containerd 1.x cannot parse the brackets of an IPv6 address in a table name, so it needs dotted keys. containerd 2
 	// needs tables, because it takes the order of the hosts from them.
 	dotted := d.IsContainerdV1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
 	for _, h := range r.hosts {
 		if len(h.Capabilities) == 0 { // the default; a host with dotted keys needs at least one
-			h.Capabilities = capabilities
+			h.Capabilities = allCapabilities
 		}
 		if dotted {
 			write(fmt.Sprintf("host.%q.", h.url), h)
