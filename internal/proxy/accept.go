@@ -27,12 +27,12 @@ const (
 	tlsPort   = true
 )
 
-// acceptor accepts client connections and hands each one to an HTTP server (see engineSet). There is one acceptor for
-// the shared Ingress address, and one for each target port of a Gateway or a class.
+// acceptor accepts client connections and hands each one to an HTTP server. There is one acceptor for the address that
+// all Ingresses share, and one for each port of a Gateway or of an IngressClass with its own address.
 type acceptor struct {
 	server       *Server
 	entryPoint   *entryPoint
-	sharedPorts  route.Ports          // set only for the shared address
+	sharedPorts  route.Ports          // the bound ports; set only for the address that all Ingresses share
 	gateway      *message.GatewayPort // nil if the acceptor serves Ingresses
 	listeners    []net.Listener
 	acceptErrors chan error
@@ -42,8 +42,9 @@ type acceptor struct {
 	mu                sync.Mutex
 	enginesByTimeouts map[model.ClientTimeouts]*engineSet
 	engineWG          sync.WaitGroup // waits for the HTTP servers to shut down
-	stopping          chan struct{}  // closed by stop, after it has set lingerTimeout
-	lingerTimeout     time.Duration
+	stopping          chan struct{}  // closed when stop begins
+	// how long idle connections stay open; set by stop
+	lingerTimeout time.Duration
 
 	connCtx     context.Context // ends all connections and their requests
 	cancelConns context.CancelFunc
@@ -74,7 +75,6 @@ func newAcceptor(ctx context.Context, s *Server, class string, gateway *message.
 		a.udpPorts[addr] = &http3Port{addr: addr}
 	}
 
-	// a.listeners holds the plain-text listeners first, and then the TLS listeners.
 	for i, listener := range a.listeners {
 		useTLS := i >= len(plainListeners)
 		a.setupWG.Go(func() { a.acceptLoop(listener, useTLS) })
@@ -95,9 +95,9 @@ func (a *acceptor) acceptLoop(listener net.Listener, useTLS bool) {
 			return
 		}
 
-		a.setupWG.Add(1) // serveConn ends this with finishSetup
+		a.setupWG.Add(1) // serveConn calls Done, in finishSetup
 
-		// The slot is the connection's entry in the connection limit. Its methods may be called on nil.
+		// slot is the connection's entry in the connection limiter. A nil slot is safe to use.
 		var slot *connlimit.Slot
 		if tcp, ok := socket.(*connlimit.TCPConn); ok {
 			slot = &tcp.Slot
@@ -128,14 +128,14 @@ func (a *acceptor) serveConn(socket net.Conn, slot *connlimit.Slot, useTLS bool)
 	meta := conn.meta
 	meta.LimitSlot = slot
 	meta.Multiplexed = conn.isHTTP2
-	// With the net/http engine, the server takes over the connection, and closes it later.
+	// net/http takes ownership of the connection and closes it, so the acceptor need not track it.
 	if conn.passthroughRule == nil && conn.engines.netHTTP != nil {
 		conn.engines.netHTTP.AddConn(conn.Conn, meta, conn.isHTTP2)
 		a.finishSetup(conn.engines)
 		return
 	}
 
-	// In all other cases the acceptor tracks the connection until onClosed runs, so that stop can close or await it.
+	// Track the connection until onClosed runs, so that stop can close it or wait for it.
 	a.finishSetup(conn.engines)
 	a.connWG.Add(1)
 	stopConnWatch := context.AfterFunc(a.connCtx, closeSocket)
@@ -264,9 +264,9 @@ func (a *acceptor) listenErrors() <-chan error {
 // shutdownSetupTimeout is how long a newly connected client has to send its first bytes when the proxy shuts down.
 const shutdownSetupTimeout = 5 * time.Second
 
-// stop closes the listeners and waits for all connections to end. Requests and WebSockets that are still running after
-// the grace period are canceled. Idle connections stay open for the linger time, in which each response tells its
-// client to reconnect. stop does nothing on a nil acceptor.
+// stop closes the listeners and waits for all connections to end. It cancels the requests and WebSockets that are still
+// running after grace. Idle connections stay open for linger, so that a last request can be answered and its client
+// told to reconnect. stop does nothing on a nil acceptor.
 func (a *acceptor) stop(grace, linger time.Duration) {
 	if a == nil {
 		return

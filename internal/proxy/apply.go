@@ -55,9 +55,9 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	s.streamServer.Apply(s.latestPlan)
 	s.hasPublished.Store(true)
 
-	// Wake the goroutines that open and close ports: those for classes, for Gateways, and Run for the shared address.
+	// Wake the goroutines that open and close ports.
 	s.classPorts.planChanged.Notify()
-	if next.GatewayAPI.Synced { // with only some of the routes, valid requests would get 404
+	if next.GatewayAPI.Synced { // otherwise a Gateway would answer 404 for routes that are not loaded yet
 		s.gatewayPorts.planChanged.Notify()
 	}
 	select {
@@ -67,7 +67,8 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 	return nil
 }
 
-// activatePlan switches new requests to plan, and releases the pools and state of routes that it no longer has.
+// activatePlan switches new requests to plan. It then frees the backend pools, metrics and rate limit state of the
+// routes that were removed.
 func (s *Server) activatePlan(plan *route.Plan) {
 	old := s.routes.Load()
 	pools, closeRemovedPools := old.Pools.Next(old.Plan, plan)

@@ -12,8 +12,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// entryPoint is the filter chain and routes for one address: the shared Ingress address, or the dedicated address of an
-// IngressClass. A class's entry point sees only that class's hosts, so no Host header or SNI can reach another class.
+// entryPoint holds the filter chain and the routes that serve one address. That is either the address that all
+// Ingresses share, or the dedicated address of one IngressClass. A dedicated address has only its own class's routes,
+// so no Host header or SNI can reach another class through it.
 type entryPoint struct {
 	class  string // empty for the shared address and for Gateway ports
 	chain  *filter.Chain
@@ -116,7 +117,7 @@ func (s *Server) localListenAddr(class string, port uint16) netip.AddrPort {
 func (s *Server) isProxyAddr(class string, addr netip.AddrPort) bool {
 	snapshot := s.latestSnapshot.Load()
 	service := model.ClassService(class)
-	// First check for a node's address. A proxy pod is reachable there only through host ports.
+	// Check whether addr is on a node. A proxy that runs in a pod is reachable there only if it has host ports.
 	if pod := s.cfg.Pod; pod != nil {
 		service = pod.ProxyService
 		usesHostPorts := pod.SourceRangesService == service
@@ -130,7 +131,8 @@ func (s *Server) isProxyAddr(class string, addr netip.AddrPort) bool {
 		}
 	}
 
-	// Then check the class's own Service, and the Services that were taken over from ingress-nginx.
+	// Check whether addr belongs to the proxy's own Service, or to the Service of an ingress-nginx controller that minato
+	// has replaced.
 	if hasFrontend(snapshot.Service(service), addr) {
 		return true
 	}

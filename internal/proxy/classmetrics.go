@@ -21,8 +21,8 @@ import (
 	"minato/internal/sys/version"
 )
 
-// collector exports minato's own metrics. For the classes that enable them, it also exports metrics that are compatible
-// with ingress-nginx. Describe leaves those out, because their labels depend on the flags of each class.
+// collector exports minato's own metrics, and ingress-nginx's metrics for each IngressClass that enables them. Describe
+// omits the ingress-nginx metrics, because their labels depend on each class's flags.
 type collector struct {
 	*record.Metrics
 	server *Server
@@ -110,9 +110,10 @@ func (s classScrape) collectControllerMetrics(out chan<- prometheus.Metric) {
 	stats.Collect(out)
 	sendMetric(out, counter, "nginx_process_requests_total", "Requests that have ended.", float64(stats.Requests.Load()))
 
-	// Connections are counted by port, so report them only if the port has the settings of an ingress-nginx class.
+	// Connections are counted for the listening port as a whole. Report them only if that port uses the settings of an
+	// ingress-nginx class.
 	if s.plan.Port(route.IngressPort(plainPort)).Controller.IsTakenOver() {
-		closed := stats.Closed.Load() // load this first, so that the difference is never negative
+		closed := stats.Closed.Load() // load before Accepted, so that accepted-closed is never negative
 		accepted := stats.Accepted.Load()
 		sendMetric(out, gauge, "nginx_process_connections", "Open connections of clients.", float64(accepted-closed),
 			"state", "active")
@@ -126,7 +127,7 @@ func (s classScrape) collectControllerMetrics(out chan<- prometheus.Metric) {
 	collectors.NewProcessCollector(processOpts).Collect(out)
 	sendMetric(out, gauge, "build_info", "The release of minato.", 1, "release", version.Release, "repository", "minato")
 
-	// minato never reloads, so the reload metrics of ingress-nginx report changes of the configuration's hash.
+	// minato has no reloads. In the reload metrics, a change of the configuration's hash counts as one.
 	config := s.currentConfigVersion()
 	sendMetric(out, gauge, "config_hash", "Checksum of the rules and annotations of the class.", float64(config.hash))
 	sendMetric(out, counter, "success", "Scrapes that have found a new config_hash.", float64(config.changeCount))

@@ -15,19 +15,19 @@ import (
 	"minato/internal/route/table"
 )
 
-// engineSet holds the TLS terminator and the HTTP servers ("engines") for one value of model.ClientTimeouts. A
-// connection stays with the set that accepted it, even if the settings change.
+// engineSet holds a TLS terminator and HTTP servers ("engines") that share the same client timeouts. When the timeouts
+// change, new connections get a new set, and open connections stay with their old one.
 type engineSet struct {
 	tls          *tlsTerminator
 	http1        *http1.Server
 	http2        *http2.Server
 	netHTTP      *nethttp.Server // if set, it replaces http1 and http2
 	pendingConns sync.WaitGroup  // connections in setup that may still be handed to this set
-	retired      chan struct{}   // closed when the set gets no new connections
+	retired      chan struct{}   // closed to shut this set down while the acceptor keeps running
 }
 
-// maxEngineSets limits the engine sets of an acceptor, because the owner of a Gateway can change its settings any
-// number of times.
+// maxEngineSets limits the engine sets of an acceptor. Each new combination of client timeouts starts a set, and the
+// owner of a Gateway can change the timeouts any number of times.
 const maxEngineSets = 8
 
 // plannedPort returns the plan's entry for the acceptor's TLS or plain-text port, or nil if the plan no longer has it.
@@ -87,7 +87,7 @@ func (a *acceptor) startHTTPServers(engines *engineSet, timeouts model.ClientTim
 	headerTimeout := cmp.Or(timeouts.Header, ioTimeout)
 	window := cfg.Budget.HTTP2Window()
 
-	// The standard engine is net/http, which serves both HTTP versions. The servers below are minato's own.
+	// With EngineStandard, net/http serves both HTTP/1 and HTTP/2. Otherwise minato's own servers do.
 	if cfg.Engine == route.EngineStandard {
 		engines.netHTTP = nethttp.NewServer(a.connCtx, a.entryPoint.chain, headerTimeout, ioTimeout, idleTimeout, window,
 			a.rejectionCounter(), cfg.Log)
@@ -128,8 +128,8 @@ func (a *acceptor) rejectionCounter() *message.RejectionCounter {
 	return a.entryPoint.chain.Metrics.Rejections(a.gateway != nil)
 }
 
-// registerShutdown arranges for shutdown to be called when the engine set is retired or the acceptor stops. acceptor.stop
-// waits for it to return. waitForPending blocks until no more connections can be handed to the set.
+// registerShutdown calls shutdown in the background once the engine set is retired or the acceptor stops. The
+// waitForPending argument blocks until the last connection has been handed to the set.
 func (a *acceptor) registerShutdown(engines *engineSet, shutdown func(linger time.Duration, waitForPending func())) {
 	a.engineWG.Go(func() {
 		select {

@@ -19,9 +19,9 @@ import (
 
 var errUnknownServerName = errors.New("the Gateway does not serve the server name")
 
-// gatewayConfigForClient selects the TLS configuration for a handshake on a Gateway port by its server name. It also
-// returns the rule if the connection is forwarded as a raw stream. errPassedThrough means that the backend terminates
-// TLS.
+// gatewayConfigForClient selects the TLS configuration for a handshake on a Gateway port, by the client's SNI. If a
+// TLSRoute matches the SNI, it also returns that route's rule. It returns errPassedThrough if the backend, and not the
+// proxy, is to terminate TLS.
 func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []string) (*tls.Config, *table.Rule, error) {
 	plan := t.plan()
 	listener := filter.LookupPort(plan, conn.gateway, tlsPort).Listener(conn.serverName)
@@ -29,7 +29,7 @@ func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []stri
 		return nil, nil, errUnknownServerName
 	}
 
-	// rule is the TLSRoute rule for the server name, if any. Stream listeners and PostgreSQL clients need one.
+	// Listeners that forward raw streams, and PostgreSQL clients, can be served only by a TLSRoute.
 	rule := plan.PassthroughRule(conn.gateway.Target, conn.serverName)
 	switch {
 	case (listener.ForwardsStreams() || conn.sentPostgresSSLRequest) && rule == nil:
@@ -40,7 +40,8 @@ func (t *tlsTerminator) gatewayConfigForClient(conn *helloConn, protocols []stri
 		return nil, nil, errUnknownServerName
 	}
 
-	// Set the PostgreSQL ALPN only for clients that offer it, because crypto/tls would reject those with other protocols.
+	// Select the ALPN protocol "postgresql" only if the client offers it. Otherwise crypto/tls would reject every client
+	// that offers only other protocols.
 	config := t.listenerConfigs.configFor(listener.Spec)
 	if rule != nil && slices.Contains(protocols, postgres.ALPN) {
 		config = config.Clone()
@@ -108,7 +109,6 @@ func newListenerConfig(listener *model.Listener) *tls.Config {
 		config.Certificates = append(config.Certificates,
 			tls.Certificate{Certificate: cert.Chain, PrivateKey: cert.Key.Reveal(), Leaf: leaf})
 	}
-	// If GetCertificate returns nil, crypto/tls chooses from config.Certificates itself.
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return exactCertificate(config.Certificates, hello), nil
 	}
@@ -119,7 +119,7 @@ func newListenerConfig(listener *model.Listener) *tls.Config {
 			config.ClientAuth = tls.RequestClientCert
 		}
 		config.ClientCAs = upstream.NewCertPool(validation.CAs)
-		config.SessionTicketsDisabled = true // a resumed session could come from another listener, or predate the CAs
+		config.SessionTicketsDisabled = true // resuming a session would skip the check against these CAs
 	}
 	return config
 }

@@ -25,7 +25,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// This file serves HTTP/3 on a UDP socket next to each TLS listener, with the same address and owner.
+// This file serves HTTP/3. Each TLS listener gets a UDP socket with the same address and port.
 //
 // UDP sockets are not handed over to a new process, because the two processes would read each other's packets. The old
 // process keeps its socket until its requests have finished, and refuses new clients. Those clients use TCP until the
@@ -67,20 +67,19 @@ func (a *acceptor) stopHTTP3() {
 	}
 }
 
-// udpPortHandoverTimeout is how long the previous process may keep a UDP port after a handover before that is reported as a
-// problem.
+// udpPortHandoverTimeout is how long the previous process may keep a UDP port after a handover before that is reported
+// as a problem.
 const udpPortHandoverTimeout = 75 * time.Second
 
 // serveHTTP3WithRetry serves HTTP/3 on a port until ctx is done, and retries after errors such as a port in use.
 func (a *acceptor) serveHTTP3WithRetry(ctx context.Context, port *http3Port) {
 	s := a.server
-	// Clear the port's problem when HTTP/3 is no longer wanted.
 	defer s.http3.reportProblem(s, port, nil)
 
 	start := time.Now()
 	for ctx.Err() == nil {
 		err := a.serveHTTP3(ctx, port)
-		// After an upgrade, the old process keeps the port while it drains. That is a problem only if it takes too long.
+		// After an upgrade, the old process keeps the port while it drains. Report that only after a timeout.
 		heldByPredecessor := errors.Is(err, unix.EADDRINUSE) && s.cfg.HandoverSockets.HasPredecessor()
 		if !heldByPredecessor || time.Since(start) > udpPortHandoverTimeout {
 			s.http3.reportProblem(s, port, err)

@@ -30,8 +30,8 @@ func (s *Server) startSharedAcceptor(ctx context.Context) (*acceptor, error) {
 	return a, nil
 }
 
-// listenWithFallback listens on port, and also on servicePort unless that is 0. It returns the listeners, and the port
-// that is the main one. With SharedNetns, it falls back to another port if port is in use.
+// listenWithFallback listens on port, and also on servicePort unless that is 0. If port is in use and SharedNetns is
+// set, it falls back to another port. It returns the listeners, and port or the port that replaced it.
 func (s *Server) listenWithFallback(ctx context.Context, port, servicePort uint16) ([]net.Listener, uint16, error) {
 	// A pod gets its traffic only on the port that the proxy's Service targets.
 	if s.cfg.Pod != nil {
@@ -65,8 +65,9 @@ func (s *Server) listenWithFallback(ctx context.Context, port, servicePort uint1
 }
 
 // listenOnAllAddrs listens on the same port on every address, and returns that port. If port is 0, it picks a free one.
-// A socket that the previous process has handed over is reused. Such sockets are found by a name that contains
-// nominalPort, which stays the same even if the bound port was picked at random.
+//
+// It reuses the sockets that the previous process has handed over. These are looked up by nominalPort, the configured
+// port, because a port that was picked at random differs between processes.
 func (s *Server) listenOnAllAddrs(ctx context.Context, nominalPort, port uint16) ([]net.Listener, uint16, error) {
 	var listeners []net.Listener
 	for _, ip := range s.cfg.Addrs {

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxStaples          = 4096     // certificates beyond this number get no staple
-	maxStapleSize       = 16 << 10 // limits the OCSP response, the certificate and its issuer
+	maxStapleSize       = 16 << 10 // maximum size of an OCSP response, and of each certificate
 	stapleTimeout       = 5 * time.Second
 	stapleRetryInterval = 5 * time.Minute
 	maxStapleAge        = 3 * 24 * time.Hour // how long a response is used at most, as in ingress-nginx
@@ -25,11 +25,12 @@ const (
 	maxClockSkew        = 5 * time.Minute
 )
 
-// ocspAccessMethodDER is the DER encoding of the OID id-ad-ocsp. A certificate that does not contain it names no OCSP
-// responder, and does not count toward maxStaples.
+// ocspAccessMethodDER is the DER encoding of the OID id-ad-ocsp, which every certificate with an OCSP responder
+// contains. Other certificates are skipped, and do not count toward maxStaples.
 var ocspAccessMethodDER = []byte{6, 8, 0x2b, 6, 1, 5, 5, 7, 0x30, 1}
 
-// ocspStapler caches OCSP responses for the certificates used in handshakes. Each response is renewed by its own goroutine.
+// ocspStapler caches OCSP responses for the certificates used in handshakes. Each response is renewed by its own
+// goroutine.
 type ocspStapler struct {
 	ctx      context.Context
 	httpPost func(ctx context.Context, url, contentType string, content []byte, limit int) ([]byte, error)

@@ -26,7 +26,7 @@ type proxyHeaderPolicy struct {
 	timeout           time.Duration
 	trustAddresses    bool                          // use the addresses in the header
 	allowMissing      bool                          // accept a connection without a header
-	isTrustedByConfig func(*model.ProxyConfig) bool // becomes message.Conn.TrustsProxyHeader
+	isTrustedByConfig func(*model.ProxyConfig) bool // rechecks the trust after the settings have changed
 }
 
 // acceptProxyHeader reads the PROXY protocol header of a new connection, if its peer is expected to send one.
@@ -36,7 +36,7 @@ func (s *Server) acceptProxyHeader(conn *clientConn, cfg *model.ProxyConfig) err
 		return nil
 	}
 
-	// The settings can change while the connection is open, so give later requests a way to check the trust again.
+	// The settings can change while the connection is open, so let each request check that the peer is still trusted.
 	peer := conn.meta.SocketAddr
 	policy.isTrustedByConfig = func(current *model.ProxyConfig) bool {
 		currentPolicy, stillExpected := s.proxyHeaderPolicyFor(peer, current)
@@ -48,9 +48,9 @@ func (s *Server) acceptProxyHeader(conn *clientConn, cfg *model.ProxyConfig) err
 	return err
 }
 
-// proxyHeaderPolicyFor reports whether peer is expected to send a PROXY protocol header on a port with the settings in
-// cfg, which may be nil. Only the address and the settings decide that, because detecting the header automatically
-// would let any client spoof its address.
+// proxyHeaderPolicyFor reports whether peer must send a PROXY protocol header, and how to treat that header. cfg holds
+// the port's settings, and may be nil. The header is never auto-detected, because any client could then spoof its
+// address.
 func (s *Server) proxyHeaderPolicyFor(
 	peer netip.Addr, cfg *model.ProxyConfig,
 ) (policy proxyHeaderPolicy, expected bool) {
@@ -59,7 +59,8 @@ func (s *Server) proxyHeaderPolicyFor(
 		policy.timeout = cmp.Or(cfg.ClientTimeouts.ProxyHeader, policy.timeout)
 	}
 
-	// The proxy-wide ranges override the class's settings. They also apply at the address that all classes share.
+	// Use the proxy-wide list of trusted load balancers if it is set. Also use it, even if it is empty, for a port without
+	// settings and for the address that all classes share.
 	globalRanges := s.cfg.ProxyProtocol
 	if len(globalRanges) > 0 || cfg == nil || cfg.Placement == model.AtSharedAddress {
 		policy.trustAddresses = true
@@ -69,9 +70,9 @@ func (s *Server) proxyHeaderPolicyFor(
 	// Otherwise the class or Gateway decides. An ingress-nginx class that enables the protocol expects the header from
 	// every peer, but uses it only from trusted ones.
 	policy.trustAddresses = model.PrefixesContain(cfg.TrustedProxies.Ranges, peer.WithZone(""))
-	// The proxy sends no header when it calls one of its own hosts for auth-url.
+	// For an auth-url that names one of its own hosts, the proxy connects to itself without a header.
 	policy.allowMissing = slices.Contains(s.cfg.Addrs, peer)
-	if !cfg.IsTakenOver() { // as with the global ranges, untrusted peers connect without a header
+	if !cfg.IsTakenOver() { // not an ingress-nginx class, so only trusted peers send a header
 		return policy, cfg.TrustedProxies.ProxyProtocol && policy.trustAddresses
 	}
 	return policy, cfg.TrustedProxies.ProxyProtocol
@@ -116,9 +117,8 @@ var (
 // maxProxyV1Length is the maximum length of a version 1 header, including the CRLF.
 const maxProxyV1Length = 107
 
-// readProxyHeader consumes exactly one PROXY protocol header of version 1 or 2. The addresses are zero if the
-// connection is the load balancer's own, as for a health check. r's buffer size limits how much of a version 1 header
-// is read.
+// readProxyHeader consumes exactly one PROXY protocol header of version 1 or 2. The addresses are zero if the load
+// balancer has no client to report, as for its own health checks. A version 1 header must fit in r's buffer.
 func readProxyHeader(r *bufio.Reader) (src, dst netip.AddrPort, err error) {
 	start, err := r.Peek(len(proxyV2Signature))
 	if err != nil {

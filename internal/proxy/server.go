@@ -55,11 +55,11 @@ type Config struct {
 	route.Settings
 	Netns             netns.NS         // the network namespace for listening and for connecting to backends
 	HandoverSockets   *handover.Set    // the sockets that are handed over on an upgrade; may be nil
-	Addrs             []netip.Addr     // addresses to listen on; never a wildcard, so other processes keep theirs
+	Addrs             []netip.Addr     // IPs to listen on; no wildcard, which would block the port on all IPs
 	Ports             route.Ports      // defaults to 80 and 443
 	ProxyServicePorts route.Ports      // additional ports, targeted by the proxy's Service; zero means none
 	ClusterDomain     string           // used to resolve Service names in auth-url and mirror-target
-	Nameservers       []netip.AddrPort // resolve names outside the cluster; defaults to resolv.conf
+	Nameservers       []netip.AddrPort // DNS servers for names outside the cluster; defaults to resolv.conf
 	// SharedNetns means that other processes also listen in Netns. If one of them uses a port in Ports, the Server falls
 	// back to ProxyServicePorts, or else to a free port.
 	SharedNetns        bool
@@ -86,8 +86,8 @@ type Config struct {
 // Config.ProxyServicePorts, and does so even while there is no Ingress.
 type PodConfig struct {
 	ProxyService model.ServiceName // the Service that selects the proxy pods
-	// SourceRangesService is the Service whose source ranges the Server enforces itself, because clients can also connect
-	// through host ports. It is zero if all traffic comes through a Service, whose ranges the nodes enforce.
+	// SourceRangesService is the Service whose loadBalancerSourceRanges the Server enforces itself. It is set if the pod
+	// has host ports, through which clients bypass the Service. Otherwise it is zero, and the nodes enforce them.
 	SourceRangesService model.ServiceName
 }
 
@@ -143,8 +143,8 @@ func (c *Config) setDefaults() error {
 // default for Config.GracePeriod.
 const shortGracePeriod = 2 * time.Second
 
-// defaultLingerTimeout is how long idle connections stay open during a shutdown if another server will take their
-// clients. In this time, each response tells its client to reconnect.
+// defaultLingerTimeout is how long idle connections stay open when an HTTP server is replaced by another one. A request
+// that arrives in this time is still answered, and its client is told to reconnect.
 const defaultLingerTimeout = time.Second
 
 // ErrPortInUse is returned when another process is listening on one of the proxy's addresses and ports.
@@ -172,10 +172,10 @@ type Server struct {
 	stapler      *ocspStapler
 	http3        http3State
 
-	latestSnapshot atomic.Pointer[model.Snapshot] // also set by Withdraw, to apply new source ranges early
+	latestSnapshot atomic.Pointer[model.Snapshot] // Withdraw sets it too, so that source ranges apply before Publish
 
 	mu         sync.Mutex  // serializes Withdraw and Publish, and guards latestPlan
-	latestPlan *route.Plan // the plan for latestSnapshot; the active plan may still have older backends
+	latestPlan *route.Plan // built from latestSnapshot, including backend changes that are still held back
 }
 
 // listenState describes the listeners of the shared Ingress address.
@@ -264,7 +264,7 @@ func (s *Server) newDialer(ctx context.Context) *upstream.Dialer {
 func (s *Server) Listening() bool { return s.listenState.Load().isListening() }
 
 // ListenPorts returns the ports on which Ingresses are served, or zero while the Server is not listening. known is
-// false until the listeners match the routes, such as right after startup.
+// false while Run has yet to open or close the ports for the current routes, such as right after startup.
 func (s *Server) ListenPorts() (ports route.Ports, known bool) {
 	state := s.listenState.Load()
 	shouldListen := !s.hasNothingToServe()
@@ -272,8 +272,8 @@ func (s *Server) ListenPorts() (ports route.Ports, known bool) {
 	return state.ports, upToDate && s.hasPublished.Load()
 }
 
-// hasNothingToServe reports whether there is no reason to listen. On a node, that is the case while there are no Ingresses. A pod
-// waits only for its first routes, so that it does not respond to valid requests with 404.
+// hasNothingToServe reports whether the Server should keep its ports closed. On a node, it should while there are no
+// Ingresses. In a pod, it should until the first routes arrive, so that valid requests do not get 404.
 func (s *Server) hasNothingToServe() bool {
 	if s.cfg.Pod != nil {
 		return !s.hasPublished.Load()
@@ -290,7 +290,7 @@ func (s *Server) Problem() string {
 	problems = append(problems, s.http3.allProblems()...)
 
 	plan := s.Plan()
-	// A class that cannot be reached is a problem only if it has something to serve.
+	// Report an unreachable class only if it has routes.
 	for _, class := range plan.DedicatedClasses() {
 		reason := plan.UnreachableReason(class)
 		if reason != "" && !plan.ClassView(class).Empty() {
@@ -303,7 +303,8 @@ func (s *Server) Problem() string {
 	return strings.Join(problems, "; ")
 }
 
-// setListenState stores the state of the shared listeners. If the state has changed, it logs any problem and calls OnChange.
+// setListenState stores the state of the shared listeners. If the state has changed, it logs any problem and calls
+// OnChange.
 func (s *Server) setListenState(next listenState) {
 	old := s.listenState.Swap(&next)
 	if *old == next {

@@ -27,8 +27,8 @@ func (a *acceptor) checkPeer(peer netip.Addr, cameThroughService func() bool) er
 		return errOutsideSourceRanges
 	}
 
-	// The source ranges of a Gateway or a class with a dedicated address are enforced at its Service. So a client from
-	// outside the cluster must not bypass that Service by connecting to a node's address.
+	// A Gateway, or a class with a dedicated address, has its source ranges enforced only at its Service. So refuse an
+	// external client that bypasses the Service by connecting straight to the node.
 	hasDedicatedAddress := a.gateway != nil || a.entryPoint.class != ""
 	if hasDedicatedAddress && s.cfg.Pod == nil && !cameThroughService() && !s.isClusterAddr(peer) {
 		return errBypassedService
@@ -46,8 +46,8 @@ func (s *Server) sourceRangesAdmit(class string, peer netip.Addr) bool {
 	return s.latestSnapshot.Load().ProxyServiceAdmits(service, peer) || slices.Contains(s.cfg.Addrs, peer)
 }
 
-// isClusterAddr reports whether peer is a node or a pod. Their connections to a Service may have been translated on
-// another node, where isDNATed cannot see it.
+// isClusterAddr reports whether peer is a node or a pod. When such a client connects to a Service, the DNAT may happen
+// on the client's node, so this node cannot tell that the Service was used.
 func (s *Server) isClusterAddr(peer netip.Addr) bool {
 	return s.latestSnapshot.Load().IsNodeOrPod(peer) || slices.Contains(s.cfg.Addrs, peer)
 }

@@ -50,7 +50,7 @@ func (s *Server) admitsStream(class *model.ProxyConfig, peer netip.Addr, socket 
 	case s.cfg.Pod != nil:
 		service = s.cfg.Pod.SourceRangesService
 	case socket != nil && !isDNATed(socket) && !s.isClusterAddr(peer):
-		// An external client has bypassed the Service. A UDP socket does not reveal that, so only TCP is checked.
+		// An external TCP client has bypassed the Service. For UDP, the socket does not reveal that.
 		return false
 	case class.Placement == model.AtDedicatedAddress:
 		service = model.ClassService(class.Class)

@@ -17,8 +17,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// ListensOnTargetPort reports whether the Server is listening on a target port of a Gateway or a class. known is false
-// until the Server has tried to open all ports of that kind once, and again after it has stopped.
+// ListensOnTargetPort reports whether the Server is listening on a target port of a Gateway or a class. known is true
+// only after the first attempt to open the Gateway or class ports, and until the Server stops.
 func (s *Server) ListensOnTargetPort(port uint16) (listening, known bool) {
 	ports := s.gatewayPorts
 	if model.IsClassTargetPort(int(port)) {
@@ -39,18 +39,18 @@ func (s *Server) GatewaysSynced() bool {
 	return gatewaysSynced && classesSynced
 }
 
-// targetPorts opens and closes the target ports of either Gateways or classes to match the plan. Each port has its own
-// goroutine, so that one port never blocks another.
+// targetPorts opens and closes the ports that the Services of Gateways or of IngressClasses use as targetPort. There is
+// one instance for Gateways and one for classes. Each port has its own goroutine, so that none blocks another.
 type targetPorts struct {
 	server      *Server
-	planChanged wake.Signal // notified after Publish, once the plan is known to list every port
+	planChanged wake.Signal // notified when a complete plan has been published
 	diffPorts   portDiffFunc
 
 	sockets  map[uint16]*targetSocket // accessed only by the run goroutine
 	socketWG sync.WaitGroup
 
 	mu            sync.Mutex
-	problems      map[uint16]string // has an entry for each attempted port; "" means that it is listening
+	problems      map[uint16]string // why each port failed to open, or "" if it is listening
 	triedAllPorts bool
 }
 
@@ -84,7 +84,7 @@ func (o portOwner) String() string {
 	return fmt.Sprintf("port %d of Gateway %s", o.gateway.Public, o.gateway.Name)
 }
 
-// targetSocket is the state of a target port for as long as it has the same owner.
+// targetSocket is one target port in use by one Gateway or class. A change of owner creates a new targetSocket.
 type targetSocket struct {
 	portOwner
 	port            uint16
@@ -116,7 +116,7 @@ func (t *targetPorts) run(ctx context.Context) {
 		case <-t.planChanged:
 		}
 
-		// Open and close ports to match the new plan. Report it as synced once each new port has been tried.
+		// Open and close ports to match the new plan, and wait for the first attempt on each new port.
 		plan := t.server.Plan()
 		var firstAttempts sync.WaitGroup
 		t.diffPorts(applied, plan, func(number uint16, owner *portOwner) {
@@ -263,8 +263,8 @@ func (t *targetPorts) reportProblem(socket *targetSocket, err error) {
 	t.server.cfg.OnChange()
 }
 
-// setTriedAllPorts records whether all ports have been tried once, and calls OnChange if that has changed. It skips the call
-// for classes if none of them has a target port, because then nothing waits for those ports.
+// setTriedAllPorts records whether opening each port has been attempted, and calls OnChange if that has changed. The
+// instance for classes skips OnChange if it has no ports, because then nothing is waiting for them.
 func (t *targetPorts) setTriedAllPorts(tried bool) {
 	t.mu.Lock()
 	changed := t.triedAllPorts != tried

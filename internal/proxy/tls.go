@@ -55,8 +55,8 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 		return err
 	}
 
-	// hello carries the state of the handshake. If the connection is read through it, it also records the ClientHello.
-	// That is needed only on ports where passthrough is possible.
+	// Passthrough has to replay the ClientHello to the backend. So on ports where passthrough is possible, read through
+	// hello, which records the bytes.
 	batchConn := &wire.BatchConn{Conn: conn.Conn}
 	hello := &helloConn{Conn: batchConn, gateway: conn.meta.Gateway, sentPostgresSSLRequest: conn.meta.Postgres}
 	transport := net.Conn(batchConn)
@@ -64,8 +64,8 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 		transport = hello
 	}
 
-	// configForClient finds hello in the context. It aborts the handshake with errPassedThrough if the backend terminates
-	// TLS, and the recorded bytes are then put back for the backend.
+	// If the backend is to terminate TLS, configForClient aborts the handshake with errPassedThrough. Then put the
+	// recorded ClientHello back, for the backend to read.
 	tlsConn := tls.Server(transport, t.defaultConfig)
 	ctx := context.WithValue(context.Background(), helloConnKey{}, hello)
 	err := tlsConn.HandshakeContext(ctx)
@@ -80,7 +80,7 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 		_, _ = io.WriteString(conn, "HTTP/1.0 400 Bad Request\r\n\r\nThis port is for HTTPS.\n")
 	}
 
-	// The proxy terminates TLS. If the handshake has failed, the fields below are set anyway, and err is returned.
+	// The proxy terminates TLS itself. Record the session even if the handshake has failed.
 	state := tlsConn.ConnectionState()
 	hello.recordSession(conn.meta, &state)
 	conn.meta.Postgres = hello.sentPostgresSSLRequest || state.NegotiatedProtocol == postgres.ALPN
@@ -88,7 +88,8 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 	conn.passthroughRule = hello.passthroughRule
 	conn.tlsTerminated = true
 
-	// net/http recognizes HTTP/2 only on a plain *tls.Conn, so in that case writes are batched in the background.
+	// Batch the writes of the TLS connection. net/http serves HTTP/2 only on an unwrapped *tls.Conn, so for it the
+	// batching happens below TLS, in the background.
 	conn.Conn = batchConn.WrapTLS(tlsConn)
 	if conn.isHTTP2 && t.needsRawTLSConn {
 		conn.Conn = tlsConn
@@ -100,8 +101,8 @@ func (t *tlsTerminator) handshake(conn *clientConn) error {
 // errPassedThrough aborts the proxy's own handshake when the backend terminates TLS.
 var errPassedThrough = errors.New("the backend terminates TLS")
 
-// helloConnKey is the context key for the helloConn of a handshake. ClientHelloInfo.Conn cannot be used for this, because
-// the helloConn is part of the connection only where passthrough is possible.
+// helloConnKey is the context key for the helloConn of a handshake. ClientHelloInfo.Conn is no substitute, because it
+// is the helloConn only on ports where passthrough is possible.
 type helloConnKey struct{}
 
 // configForClient implements tls.Config.GetConfigForClient. It selects the TLS configuration or passthrough by the
@@ -119,7 +120,7 @@ func (t *tlsTerminator) configForClient(hello *tls.ClientHelloInfo) (*tls.Config
 		config, conn.passthroughRule, err = t.ingressConfigForClient(conn)
 	}
 
-	// After an error, suppress the TLS alert. After a success, the recorded ClientHello is no longer needed.
+	// An error makes crypto/tls send an alert, which the client must not get; see helloConn.Write.
 	conn.discardWrites = err != nil
 	if err == nil {
 		conn.recordedHello = nil
@@ -146,7 +147,7 @@ type helloConn struct {
 	net.Conn
 	gateway                *message.GatewayPort // nil on the Ingress port
 	recordedHello          []byte
-	sentPostgresSSLRequest bool // the client sent a PostgreSQL SSLRequest
+	sentPostgresSSLRequest bool
 	helloReceived          bool
 	discardWrites          bool // the proxy has abandoned the handshake
 	serverName             string

@@ -20,7 +20,7 @@ func checkAccess(x *exchange) bool {
 	if access == nil {
 		return false
 	}
-	// AuthPool is set for the ExternalAuth filter of a Gateway API route, which has its own rules.
+	// The ExternalAuth filter of a Gateway API route follows Envoy's behavior instead of nginx's.
 	if x.rule.AuthPool != nil {
 		return checkAuthFilter(x, access.External.Filter)
 	}
@@ -49,7 +49,7 @@ func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 	if denied != nil && !access.SatisfyAny {
 		return denied
 	}
-	// To satisfy "any", the address must be on the allowlist. Being absent from the denylist is not enough.
+	// With SatisfyAny, an address on the allowlist admits the client. Merely being absent from the denylist does not.
 	if denied == nil && access.SatisfyAny && len(access.Allow) > 0 {
 		return nil
 	}
@@ -67,14 +67,14 @@ func evaluateAccess(x *exchange, access *model.AccessControl) *denial {
 	if access.External == nil {
 		return denied
 	}
-	// The auth server's result is final, unless both it and basic auth have refused the client.
 	externalDenied := checkExternalAuth(x, access.External)
 	basicAuthFailed := access.Basic != nil && denied != nil
 	if !basicAuthFailed || externalDenied == nil || externalDenied.status == http.StatusInternalServerError {
 		return externalDenied
 	}
 
-	// Both checks failed. A valid password would still be enough, so ask for one regardless of the auth server's status.
+	// Basic auth and the auth server have both refused. With SatisfyAny a valid password would still admit the client, so
+	// return the basic auth denial, which asks for one.
 	denied.challenges = append(denied.challenges, externalDenied.challenges...)
 	return denied
 }

@@ -52,8 +52,8 @@ type requestReport struct {
 	ingressHost    *table.Host // set only if an Ingress has the host but no rule matches the path
 }
 
-// closeResponse closes the response body, which also invalidates the response header. For an ingress-nginx class it
-// first measures the status line and headers, and copies the header if the access log needs it.
+// closeResponse closes the response body, after which the response header must not be read. So for an ingress-nginx
+// class, it first measures the status line and headers, and copies the header if the access log prints parts of it.
 func (x *exchange) closeResponse() (headSize int64) {
 	if x.nginxClass != nil && !x.closeWithoutResponse {
 		headSize = responseHeadSize(&x.response)
@@ -66,14 +66,14 @@ func (x *exchange) closeResponse() (headSize int64) {
 	return headSize
 }
 
-// reportToNginxClass writes a finished request to the access log and metrics of its ingress-nginx class. headSize is the
-// result of closeResponse.
+// reportToNginxClass writes a finished request to the access log and metrics of its ingress-nginx class. headSize is
+// the result of closeResponse.
 func (x *exchange) reportToNginxClass(outcome record.Request, headSize int64) {
 	report := requestReport{exchange: x, outcome: outcome, totalBytesSent: headSize + outcome.BytesSent}
 	if x.call.Trace != nil {
 		report.attempts = x.call.Trace.Attempts
 	}
-	// Without a matching rule, an Ingress may still have the host. The server name and the log filter depend on that.
+	// No path has matched, but the host may still belong to an Ingress. serverName and shouldLog need that host.
 	if !report.matchedRule() {
 		port := x.routes.Plan.Port(route.IngressPort(x.in.Conn.TLS))
 		host := table.NormalizeHost(x.in.Host)
@@ -158,7 +158,6 @@ func (r *requestReport) upstreamName() string {
 	if !r.matchedRule() || (r.rule.IsDefault && r.rule.FirstPool().IsZero()) {
 		return defaultUpstream
 	}
-	// A request for an error page went to the class's default backend, or to the one that the Ingress names.
 	if r.errorPageStatus == 0 {
 		return r.rule.FirstPool().UpstreamName()
 	}
@@ -183,7 +182,7 @@ func (r *requestReport) canaryUpstreamName() string {
 	return ""
 }
 
-// responseTime returns how long an attempt took. The attempt that produced the response ends with the request.
+// responseTime returns how long an attempt took. The final attempt lasts until the client's request has ended.
 func (r *requestReport) responseTime(attempt *upstream.Attempt) time.Duration {
 	if attempt.TotalDuration != upstream.NotReached {
 		return attempt.TotalDuration

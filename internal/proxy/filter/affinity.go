@@ -8,7 +8,7 @@ func setAffinityCookie(x *exchange) {
 	if affinity == nil || x.responseSource != fromBackend || x.errorPageStatus != 0 {
 		return
 	}
-	// The request went to a canary, which is exempt from sessions.
+	// Set no cookie if the request went to a canary backend that is exempt from session affinity.
 	if affinity.IgnoreInCanary && x.pool != x.routes.Pools.Get(x.rule.FirstPool()) {
 		return
 	}
@@ -19,7 +19,7 @@ func setAffinityCookie(x *exchange) {
 		return
 	}
 	if x.pool.HasEndpoint(cookieID) && !affinity.ChangeOnFailure {
-		return // the session's endpoint still exists, so the client returns to it next time
+		return // keep the cookie, so that the next request tries the original endpoint again
 	}
 
 	cookie := http.Cookie{

@@ -16,8 +16,8 @@ import (
 // backend must not see, such as one with a password.
 const envoyRemoveHeader = "X-Envoy-Auth-Headers-To-Remove"
 
-// authResponseOnlyHeaders describe the auth server's response itself. They are not copied to the backend request by
-// default, because they would change its meaning.
+// authResponseOnlyHeaders are the headers of an auth server's response that are not copied to the backend request by
+// default. A header such as Content-Type describes that response, and would be wrong for the request.
 var authResponseOnlyHeaders = message.NewNameSet("Content-Type", "Content-Encoding", "Date", "Trailer", loopTokenHeader,
 	envoyRemoveHeader)
 
@@ -76,7 +76,7 @@ func fetchExternalAuth(x *exchange, auth *model.ExternalAuth) (upstream.FetchRes
 	if auth.Cache != nil {
 		key = authCacheKey(x, serverURL, auth.Cache)
 	}
-	// Building the request and the key has expanded templates, which may have exceeded the size limit.
+	// Expanding the variables in the request and the cache key may have exceeded the size limit.
 	if x.expander.LimitExceeded() {
 		return upstream.FetchResult{}, errExpansionTooLong
 	}
@@ -97,7 +97,7 @@ func newAuthRequest(x *exchange, auth *model.ExternalAuth) *message.Request {
 	req.Header.DelHopByHop()
 	x.copyProxyAuthorization(&req.Header)
 	req.Header = slices.DeleteFunc(req.Header, func(f message.Field) bool {
-		// Some auth servers would admit any client that puts a public path in X-Forwarded-Uri.
+		// Drop X-Forwarded-*. Otherwise a client could pass some auth servers with a public path in X-Forwarded-Uri.
 		return x.shouldStripHeader(f.Name) || strings.HasPrefix(normalizeHeaderName(f.Name), "x-forwarded-")
 	})
 
@@ -148,7 +148,7 @@ func applyNginxAuthHeaders(x *exchange, auth *model.ExternalAuth, req *message.R
 		req.Header.Del("X-Original-URI")
 		req.Header.Del("X-Scheme")
 	}
-	if x.host != x.in.Host { // the host was forwarded by a downstream proxy
+	if x.host != x.in.Host { // x.host came from a downstream proxy's X-Forwarded-Host
 		req.Header.Set("X-Forwarded-Host", x.host)
 	}
 	if x.nginxClass.TrustedProxies.NoRequestID {
@@ -164,14 +164,14 @@ func (x *exchange) copyProxyAuthorization(h *message.Header) {
 	}
 }
 
-// copyAuthHeadersToBackend copies the configured headers from the auth server's response to the backend request. auth may be
-// nil.
+// copyAuthHeadersToBackend copies the configured headers from the auth server's response to the backend request. auth
+// may be nil.
 func (x *exchange) copyAuthHeadersToBackend(auth *model.ExternalAuth) {
 	if auth == nil {
 		return
 	}
 
-	// A Gateway filter that lists no headers passes all of them.
+	// An ExternalAuth filter of a Gateway API route that lists no headers copies all of them.
 	names := slices.Clip(auth.ResponseHeaders)
 	if auth.Filter != nil && len(names) == 0 {
 		for _, field := range x.authResponseHeader {
@@ -181,8 +181,7 @@ func (x *exchange) copyAuthHeadersToBackend(auth *model.ExternalAuth) {
 		}
 	}
 
-	// Remove the client's values for these headers in every spelling, so that they cannot be spoofed.
-	// See isUnsafeHeaderName.
+	// Remove the client's own values for these headers, including spellings such as X_User for X-User.
 	toRemove := slices.Clip(names)
 	if auth.Filter != nil {
 		for list := range x.authResponseHeader.Values(envoyRemoveHeader) {
@@ -208,11 +207,10 @@ func (x *exchange) addJoinedAuthHeaders(names []string) {
 	for i, name := range names {
 		field := message.Field{Name: name, Value: x.authResponseHeader.Join(name)}
 		if field.Is("Cookie") && x.nginxClass == nil {
-			// ingress-nginx joins cookies with commas, which merges them into a single cookie.
+			// Join cookies with semicolons, or they would merge into one. An ingress-nginx class keeps nginx's commas.
 			field.Value = x.authResponseHeader.JoinWith(name, "; ")
 		}
 
-		// Skip a name that was already listed earlier.
 		if field.Value != "" && !field.Is("Host") && !slices.ContainsFunc(names[:i], field.Is) {
 			x.out.Header = append(x.out.Header, field)
 		}

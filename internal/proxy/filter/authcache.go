@@ -40,9 +40,9 @@ func authCacheKey(x *exchange, serverURL string, cache *model.AuthCache) upstrea
 	return upstream.CacheKey{Settings: cache, RequestHash: sha256.Sum256(key)}
 }
 
-// rawVariableValue returns all client input that a variable is derived from, for use in the auth cache key. The
-// variable's own value is not enough: it may omit a repeated header or a malformed cookie that the auth server still
-// reads. Different users could then get the same key.
+// rawVariableValue returns the raw request headers that a variable is derived from, for use in the auth cache key. The
+// variable's value may omit a repeated header or a malformed cookie that the auth server still reads. With only that
+// value in the key, different users could share a cached response.
 func rawVariableValue(x *exchange, variable string) string {
 	prefix, name, _ := strings.Cut(variable, "_")
 	switch {
@@ -56,7 +56,7 @@ func rawVariableValue(x *exchange, variable string) string {
 			}
 		}
 		return strings.Join(matching, ";")
-	case variable == "remote_user" && x.variableValue(variable) == "": // the header holds no basic auth user
+	case variable == "remote_user" && x.variableValue(variable) == "": // Authorization is not basic auth
 		return x.in.Header.Get("Authorization")
 	}
 	return ""

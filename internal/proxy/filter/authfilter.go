@@ -39,7 +39,7 @@ func checkAuthFilter(x *exchange, filter *model.AuthFilter) (answered bool) {
 		return false
 	}
 
-	// Relay the denial. If its body was too large or broke off, send none, and so no Content-Encoding either.
+	// Send the denial to the client. If its body was too large or incomplete, omit the body and its Content-Encoding.
 	if result.Body == nil {
 		result.Header.Del("Content-Encoding")
 	}

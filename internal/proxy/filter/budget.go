@@ -12,11 +12,13 @@ import (
 	"minato/internal/sys/connlimit"
 )
 
-// With HTTP/2, net/http sends the end of a response after the handler returns. It holds that memory for as long as the
-// client does not read. Waiting in the handler would keep the memory in the budget, but costs an extra frame.
+// These constants budget the memory of HTTP/2 responses that a slow client has not read yet.
 //
-// So only one in responsesPerFlushWait responses waits, and it reserves unsentResponseMemory for each of the others too.
-// minato's own package http2 always waits. With it, the same reservation covers the connection's buffers.
+// net/http sends the end of a response after the handler has returned, when the request has already released its
+// budget. Waiting for the flush in the handler would fix that, but costs an extra frame. So only one in
+// responsesPerFlushWait responses waits, and it reserves unsentResponseMemory for each response in that group.
+//
+// minato's own HTTP/2 server always waits. There, the same reservation covers the connection's buffers.
 const (
 	responsesPerFlushWait = 32
 	unsentResponseMemory  = 32 << 10
@@ -24,18 +26,13 @@ const (
 
 // acquireBudget reserves resources for the request from the Budget, and responds with 503 if it is exhausted. Only the
 // first call for a request has an effect.
-//
-// Until its headers are read, an HTTP/3 request counts as 80 KB, as if all such requests were for the same host, and it
-// is rejected unread if that does not fit. Short uploads on one connection share the reservation for one flow-control
-// window. Over HTTP/3, this includes uploads of up to 16 KB.
 func acquireBudget(x *exchange) bool {
 	if x.budgetChecked {
 		return false
 	}
 	x.budgetChecked = true
 
-	// Add up the memory that the request needs beyond the usual reservation. On HTTP/2 and HTTP/3 (Multiplexed), a random
-	// sample of requests reserves memory for the unsent ends of all responses; see responsesPerFlushWait.
+	// Add up the memory that the request needs beyond the usual reservation.
 	var extraMemory int64
 	x.waitForFlush = x.in.Conn.Multiplexed && rand.IntN(responsesPerFlushWait) == 0
 	if x.waitForFlush {
@@ -103,11 +100,11 @@ func (x *exchange) isHTTP3() bool { return x.in.Protocol == "HTTP/3.0" }
 func (x *exchange) budgetHolder() connlimit.Holder {
 	holder := connlimit.Holder{Client: x.clientAddr}
 	if x.gateway != nil && !x.chain.TrustsProxies() {
-		// Use the socket address, so that the owner of a Gateway cannot spend another client's share.
+		// Ignore a forwarded address: a Gateway's owner could choose to trust forged ones, and charge other clients.
 		holder.Client = x.in.Conn.SocketAddr
 	}
 	if slices.Contains(x.chain.Resolver.ProxyAddrs, holder.Client) && x.in.Header.Get(loopTokenHeader) != "" {
-		// The proxy sent this request to one of its own hosts, which it does on behalf of all clients.
+		// The proxy has called one of its own hosts. It does so for all clients, so no per-client limit applies.
 		holder.Client = netip.Addr{}
 	}
 
@@ -139,8 +136,8 @@ type uploadWindows struct {
 }
 
 type connUploadWindow struct {
-	claims         []connlimit.Claim // each one covers the window of one stream
-	maxUnreadBytes int64             // how much all uploads together may send ahead
+	claims         []connlimit.Claim // one for each stream's flow-control window
+	maxUnreadBytes int64             // body bytes that the client may send before the proxy reads them
 }
 
 // adjustReservation adds the request's upload to its connection (delta 1) or removes it (delta -1), and acquires or
@@ -161,10 +158,11 @@ func (w *uploadWindows) adjustReservation(x *exchange, delta int64) bool {
 	window := w.byConn[x.in.Conn]
 	window.maxUnreadBytes += delta * uploadBytes
 
-	// Round up to whole stream windows. The first maxSmallBodySize bytes need no claim.
+	// Uploads on one connection share whole flow-control windows, so round up. The first maxSmallBodySize bytes need no
+	// reservation.
 	streams := (window.maxUnreadBytes - maxSmallBodySize + limit.StreamBytes - 1) / limit.StreamBytes
 	needed := int(min(streams, limit.MaxStreams))
-	// One upload changes the need by at most one window, so at most one claim is acquired or released.
+	// An upload needs at most one window, so at most one claim is acquired or released.
 	switch {
 	case needed > len(window.claims):
 		claim, ok := x.chain.Budget.AcquireMemory(x.budgetHolder(), limit.MemoryPerStream)

@@ -52,8 +52,7 @@ func (x *exchange) bufferBody(readTimeout time.Duration) (answered bool) {
 	return false
 }
 
-// partlyBufferedBody is a partly buffered request body. It reads the buffered prefix, and then continues with the client's
-// stream.
+// partlyBufferedBody reads the buffered start of a request body, and then continues with the client's stream.
 type partlyBufferedBody struct {
 	message.Stream
 	prefix  io.Reader // nil once it has been read completely

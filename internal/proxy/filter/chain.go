@@ -70,9 +70,9 @@ type Config struct {
 	route.Settings
 	Ports            route.Ports    // the public ports that clients connect to
 	Routes           func() *Routes // returns the current routes
-	Class            string         // the IngressClass with a dedicated address; empty for the shared one
+	Class            string         // the IngressClass served at its own address; "" for the shared address
 	Resolver         *upstream.Resolver
-	LoopToken        string        // see LoopToken
+	LoopToken        string        // identifies this minato instance, to detect request loops
 	BodyReadTimeout  time.Duration // how long a client may pause while sending a body
 	Spool            *spool.Store
 	Budget           *connlimit.Budget
@@ -122,7 +122,7 @@ func New(cfg Config) *Chain {
 
 // Serve implements message.Handler. It runs the filters for one request and sends the response.
 func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.Responder) {
-	// Mark the connection as busy. This fails if it has already been closed, so that no response could be sent.
+	// Mark the connection as busy. That fails if the connection is already closed.
 	if !in.Conn.LimitSlot.BeginRequest() {
 		return
 	}
@@ -135,7 +135,7 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 			break
 		}
 	}
-	acquireBudget(x) // in case an earlier filter responded and this one was skipped
+	acquireBudget(x) // a filter may have responded before acquireBudget ran
 
 	for _, filter := range &responseFilters {
 		filter(x)
@@ -143,8 +143,8 @@ func (c *Chain) Serve(ctx context.Context, in *message.Request, client message.R
 	if x.closeWithoutResponse {
 		return
 	}
-	// Replace the response with a 500 if its templates were too long. Skip that if the request is over budget, because the
-	// 500 has a body, and sending it could block on the client.
+	// Respond with 500 instead if expanding the variables has exceeded the size limit. Do not do so for a request that is
+	// over budget: the 500 has a body, and sending it could block on a slow client.
 	if !x.overBudget {
 		checkExpansionLimit(x)
 	}

@@ -15,7 +15,7 @@ import (
 // certificates. As in nginx, this check precedes all other responses, and plain HTTP requests need no certificate.
 func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answered bool) {
 	x.clientAuth = host.ClientAuth
-	// A rejected request never reaches applyRule, so apply the class's settings to the error response here.
+	// An error response needs the class's settings too, and applyRule will not run to apply them.
 	defer func() {
 		if answered {
 			x.applyProxyConfig(host.ProxyConfig)
@@ -25,7 +25,7 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 
 	if session := x.in.Conn.Session; session != nil {
 		if x.isMisdirected(req, session, host) {
-			x.response.CloseConn = req.SNI == req.Host // the connection predates the current settings
+			x.response.CloseConn = req.SNI == req.Host // SNI matches, so the host's TLS settings have changed since
 			return x.reject(http.StatusMisdirectedRequest,
 				"This host has its own settings for TLS. Open a connection for it.")
 		}
@@ -47,21 +47,20 @@ func (x *exchange) checkHostTLS(req table.Request, host *model.HostTLS) (answere
 // isMisdirected reports whether the TLS session was negotiated with settings that do not suit the requested host, so
 // that the client has to open a new connection.
 func (x *exchange) isMisdirected(req table.Request, session *message.TLSSession, host *model.HostTLS) bool {
-	// knownSNI means that the server name from the handshake is a host with rules on this port.
 	knownSNI := x.routes.Plan.Port(req.Port).ServesHost(req.SNI)
 	sameHost := knownSNI && req.SNI == req.Host
 	if !sameHost && !canReuseTLSSession(session, knownSNI, host) {
 		return true
 	}
 
-	// If the host uses client certificates, the handshake must have asked for one for this very host. A handshake with an
-	// unknown server name is exempt from that.
+	// A host with client certificates needs a handshake in which the client named this host and was asked for a
+	// certificate. A handshake whose SNI matches no host is exempt.
 	certRequestedForHost := sameHost && session.CertRequested
 	return x.clientAuth.RequestsCertificate() && knownSNI && !certRequestedForHost
 }
 
-// canReuseTLSSession reports whether host accepts a TLS session that was negotiated for a different server name. As in
-// ingress-nginx, the session only has to meet the TLS options of the class. knownSNI is true if that name has rules.
+// canReuseTLSSession reports whether host accepts a TLS session that was negotiated with a different SNI. As in
+// ingress-nginx, the session only has to meet the TLS options of the class. knownSNI means that the SNI names a host.
 func canReuseTLSSession(session *message.TLSSession, knownSNI bool, host *model.HostTLS) bool {
 	if host.ProxyConfig == nil {
 		return true

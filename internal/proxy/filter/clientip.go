@@ -26,7 +26,7 @@ func identifyClient(x *exchange) bool {
 	chain := x.chain
 	conn := x.in.Conn
 	x.origin = origin{
-		clientAddr: conn.Peer.WithZone(""), // an address with a zone would match no prefix
+		clientAddr: conn.Peer.WithZone(""), // netip.Prefix never matches an address with a zone
 		clientIP:   conn.PeerString,
 		scheme:     "http",
 		host:       x.in.Host,
@@ -52,8 +52,8 @@ func identifyClient(x *exchange) bool {
 	return false
 }
 
-// applyForwardedHeaders updates the origin from the given client address header and from X-Forwarded-Proto, -Host and -Port.
-// Call it only if the peer is a trusted proxy, because any other peer can forge these headers.
+// applyForwardedHeaders updates the origin from the given client address header and from X-Forwarded-Proto, -Host and
+// -Port. Call it only if the peer is a trusted proxy, because any other peer can forge these headers.
 func (x *exchange) applyForwardedHeaders(header string, trusted []netip.Prefix) {
 	x.applyForwardedFor(header, trusted)
 
@@ -70,8 +70,7 @@ func (x *exchange) applyForwardedHeaders(header string, trusted []netip.Prefix) 
 }
 
 // applyForwardedFor takes the client address from a header such as X-Forwarded-For. Each proxy appends the address of
-// its peer, so the list is read from the right. It stops at the first untrusted address, because the entries before
-// that one may be forged.
+// its peer, so the list is read from the right. The first untrusted address is the client; earlier ones may be forged.
 func (x *exchange) applyForwardedFor(header string, trusted []netip.Prefix) {
 	hops := x.in.Header.Join(header)
 	for model.PrefixesContain(trusted, x.clientAddr) {

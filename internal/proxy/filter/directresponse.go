@@ -29,7 +29,7 @@ const statusNoResponse = 444
 
 // serveDirectResponse serves the redirect or static response of a rule that does not forward to a backend.
 func serveDirectResponse(x *exchange) bool {
-	// Access control normally runs after this filter, but a redirect filter applies only to admitted requests.
+	// Check access now, although it normally comes later: a route's redirect is only for admitted clients.
 	if x.policy.Redirect != nil {
 		if checkAccess(x) {
 			return true
@@ -39,7 +39,7 @@ func serveDirectResponse(x *exchange) bool {
 
 	static := x.policy.StaticResponse
 	switch {
-	case static == nil || static.AfterAccessControl: // in the second case, choosePool sends the response
+	case static == nil || static.AfterAccessControl: // choosePool sends an AfterAccessControl response
 		return false
 	case static.Status == statusNoResponse:
 		return x.dropConnection(static.Status)

@@ -38,7 +38,7 @@ type exchange struct {
 	rule          *table.Rule // nil until a rule has matched
 	policy        *model.RoutePolicy
 	proxyConfig   *model.ProxyConfig // from the rule, or else from the port; may be nil
-	nginxClass    *model.ProxyConfig // proxyConfig if it was taken over from ingress-nginx, otherwise nil
+	nginxClass    *model.ProxyConfig // same as proxyConfig for an ingress-nginx class; otherwise nil
 	backendPolicy *model.RoutePolicy // the chosen backend's own policy; may be nil
 	requireHTTPS  bool
 	expander      model.Expander
@@ -49,11 +49,11 @@ type exchange struct {
 	budgetClaim       connlimit.Claim
 	budgetChecked     bool // acquireBudget has run
 	overBudget        bool // acquireBudget has rejected the request
-	waitForFlush      bool // see responsesPerFlushWait
+	waitForFlush      bool // wait until the response is sent; see responsesPerFlushWait
 	holdsUploadWindow bool // the request is counted in Chain.uploadWindows
 
-	releaseRateLimit   func()         // frees the request's slot in the rate limiter; may be nil
-	authResponseHeader message.Header // the header of the auth server's response
+	releaseRateLimit   func() // frees the request's slot in the rate limiter; may be nil
+	authResponseHeader message.Header
 
 	out             message.Request // the request to the backend
 	pool            *upstream.Pool
@@ -61,15 +61,15 @@ type exchange struct {
 	smallBody       *[maxSmallBodySize + 1]byte // set if the request body was read into memory
 	spooledBody     *spool.Body                 // set if the request body was buffered
 	upload          *upload                     // set if the request body is streamed
-	bytesReceived   int64                       // body bytes read; upload keeps its own count
-	cachedRequestID string                      // see requestID
+	bytesReceived   int64                       // request body bytes read, unless the body is streamed
+	cachedRequestID string
 	requestIDBuf    [32]byte
 
 	response             message.Response
 	responseSource       responseSource
-	errorPageStatus      int  // the error that the default backend was asked to render; 0 if none
-	loggedStatus         int  // overrides response.Status in metrics and logs, as for gRPC errors
-	closeWithoutResponse bool // close the connection without sending a response
+	errorPageStatus      int // the status for which an error page is being fetched; 0 if none
+	loggedStatus         int // overrides response.Status in metrics and logs, as for gRPC errors
+	closeWithoutResponse bool
 	bytesSent            int64
 }
 

@@ -15,13 +15,13 @@ import (
 func (x *exchange) handleBackendError(err error) bool {
 	defer x.logDebug("ingress: request failed", err)
 
-	// After an unexpected upgrade, the client may also assume that the protocol has changed.
+	// If the backend switched protocols unasked, close the client's connection: the client may assume a switch too.
 	x.response.CloseConn = errors.Is(err, message.ErrUnexpectedUpgrade)
 
 	// First handle the failures that are not the backend's fault.
 	bodyErr := x.upload.bodyError()
 	switch {
-	case bodyErr != nil && x.out.Body.Stream != nil: // the request for an error page does not use the upload
+	case bodyErr != nil && x.out.Body.Stream != nil: // reading the client's body failed while it was being forwarded
 		return x.rejectBody(bodyErr)
 	case x.ctx.Err() != nil: // the client is gone
 		return x.dropConnection(0)
@@ -55,7 +55,8 @@ func (x *exchange) usesClassDefaultBackend() bool {
 // serveErrorPage replaces a response whose status is in custom-http-errors with a page from the rule's default backend.
 // That backend is called at most once per request.
 func serveErrorPage(x *exchange) {
-	if x.responseSource == fromPolicy || x.errorPageStatus != 0 || !slices.Contains(x.policy.CustomErrors, x.response.Status) {
+	if x.responseSource == fromPolicy || x.errorPageStatus != 0 ||
+		!slices.Contains(x.policy.CustomErrors, x.response.Status) {
 		return
 	}
 	if x.responseSource == fromBackend && x.policy.PassBackendErrors {
@@ -87,8 +88,8 @@ func serveErrorPage(x *exchange) {
 	}
 }
 
-// prepareErrorPageRequest turns x.out into the request for an error page. As in ingress-nginx, the path is "/". Only an
-// ingress-nginx class also passes on the query, the method and a buffered body.
+// prepareErrorPageRequest turns x.out into the request for an error page, which is "GET /". As in ingress-nginx, an
+// ingress-nginx class keeps the original query, and also the method and body unless the body is streamed.
 //
 // A running upload is left open until the exchange ends, because net/http would treat an interrupted read as a
 // disconnect of the client.
@@ -120,7 +121,7 @@ func redirectOnError(x *exchange) {
 		return
 	}
 
-	// Besides the proxy's own errors, this applies to a static response without a body, such as a snippet's "return 403".
+	// A configured response without a body, such as a snippet's "return 403", also counts as an error.
 	static := x.policy.StaticResponse
 	isEmptyStaticResponse := x.responseSource == fromPolicy && static != nil && static.Body.String() == ""
 	if x.responseSource != fromProxyError && !isEmptyStaticResponse {

@@ -57,7 +57,7 @@ func (c *Chain) ReportEjection(route *model.ObjectRef, p *upstream.Pool, backend
 // failureKey identifies a kind of failure. Each kind is reported at most once per failureReportInterval.
 type failureKey struct {
 	source        model.ObjectRef
-	pool          *upstream.Pool // a new pool has new settings, which may fail differently
+	pool          *upstream.Pool // so that a failure is reported again after the settings have changed
 	server, cause string
 }
 

@@ -10,8 +10,8 @@ import (
 	"minato/internal/proxy/upstream"
 )
 
-// appendUpstreamHeaders appends to h the request headers that upstream servers receive, matching the defaults of
-// ingress-nginx. It replaces the client's own forwarding headers, because a client can forge them.
+// appendUpstreamHeaders appends the client's headers to h, and adds the X-Forwarded-* headers that ingress-nginx sends.
+// It drops the client's own forwarding headers, because a client can forge them.
 func (x *exchange) appendUpstreamHeaders(h message.Header) message.Header {
 	in := x.in
 	h = append(h, in.Header...)
@@ -44,8 +44,8 @@ func (x *exchange) appendUpstreamHeaders(h message.Header) message.Header {
 	return h
 }
 
-// buildBackendHeader builds the headers of the backend request. It starts with the forwarded headers, and then applies
-// the class, the rule's policy and the auth server's response.
+// buildBackendHeader builds the headers of the backend request. It starts with the client's headers, and then applies
+// the settings of the IngressClass, the rule's policy and the auth server's response.
 func buildBackendHeader(x *exchange) bool {
 	out := &x.out
 	out.Header = x.appendUpstreamHeaders(out.Header.Reset())
@@ -56,8 +56,7 @@ func buildBackendHeader(x *exchange) bool {
 		out.Upgrade = ""
 	}
 
-	// An ingress-nginx class adds its own headers, but the target of a snippet's proxy_pass may get none of the usual
-	// ones.
+	// Add the headers of the ingress-nginx class, unless a snippet's proxy_pass sends the request without proxy headers.
 	if x.nginxClass != nil {
 		snippet := x.rule.SnippetResult
 		if snippet != nil && snippet.OmitProxyHeaders {
@@ -75,7 +74,7 @@ func buildBackendHeader(x *exchange) bool {
 	case x.gateway == nil:
 		x.applyIngressPolicy()
 		x.copyAuthHeadersToBackend(auth)
-	case auth != nil && !auth.Filter.AfterHeaderFilter: // a route's filters apply in the order they are listed
+	case auth != nil && !auth.Filter.AfterHeaderFilter: // the route lists ExternalAuth before its header filter
 		x.copyAuthHeadersToBackend(auth)
 		x.modifyRequest(x.policy)
 	default:
@@ -89,15 +88,14 @@ func buildBackendHeader(x *exchange) bool {
 	return false
 }
 
-// proxyManagedHeaders are the request headers whose client values are discarded, so that backends see only the values
-// that the proxy sets.
+// proxyManagedHeaders are the request headers that only the proxy may set. A client's values are discarded.
 var proxyManagedHeaders = message.NewNameSet(
 	"Forwarded", "X-Request-ID", "X-Real-IP", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Port",
 	"X-Forwarded-Proto", "X-Forwarded-Scheme", "X-Scheme", "X-Original-Forwarded-For", "X-Original-Forwarded-Host",
 	loopTokenHeader,
 )
 
-// neverForwardedHeaders are the request headers that the proxy drops. For Proxy, see CVE-2016-5385 (httpoxy).
+// neverForwardedHeaders are the request headers that the proxy drops. The "Proxy" header enables the httpoxy attack.
 var neverForwardedHeaders = message.NewNameSet("Expect", "HTTP2-Settings", "Proxy", "Trailer")
 
 // isUnsafeHeaderName reports whether a client's header is dropped by default. This includes names with "_" or ".",
@@ -117,8 +115,8 @@ func (x *exchange) requestedUpgrade() string {
 	return x.in.Upgrade
 }
 
-// isUpgradeToHTTPOrTLS reports whether an upgrade would let the client send further requests to the backend that bypass all
-// rules (h2c smuggling). Such a request is forwarded without the upgrade.
+// isUpgradeToHTTPOrTLS reports whether an Upgrade header lists an HTTP version or TLS. Such an upgrade is not
+// forwarded, because the client could then send requests that bypass all rules (h2c smuggling).
 func isUpgradeToHTTPOrTLS(protocols string) bool {
 	for protocol := range strings.SplitSeq(protocols, ",") {
 		protocol = strings.ToLower(strings.TrimSpace(protocol))
@@ -160,7 +158,7 @@ func forwardToBackend(x *exchange) bool {
 		return x.handleBackendError(err)
 	}
 
-	// If the upload is still running, reading the response keeps the upload from timing out.
+	// While response data flows, keep a running upload from timing out.
 	body := &x.response.Body
 	if x.upload != nil && body.Stream != nil {
 		body.Stream = &duplexResponse{Stream: body.Stream, upload: x.upload}

@@ -11,7 +11,7 @@ func setResponseHeaders(x *exchange) {
 	h := &x.response.Header
 	policy := x.policy
 
-	// Expand the custom headers first, because they may refer to backend headers that are removed below.
+	// Expand the variables in the custom headers first, because they may read backend headers that are removed below.
 	var expandedValues []string
 	if len(policy.ResponseHeaders) > 0 && x.gateway == nil {
 		expandedValues = make([]string, 0, 16)

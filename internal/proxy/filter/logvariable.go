@@ -33,7 +33,7 @@ func (r *requestReport) lookupLogVariable(name string) (value string, set bool) 
 		}
 		return value, true
 	case "namespace", "ingress_name", "service_name", "service_port", "location_path":
-		// A rule without backends has no Service to name.
+		// Leave $service_name and $service_port empty if the rule has no backends.
 		if r.matchedRule() && (len(r.rule.Backends) > 0 || !strings.HasPrefix(name, "service")) {
 			value = r.variableValue(name)
 		}
@@ -51,7 +51,7 @@ func (r *requestReport) lookupLogVariable(name string) (value string, set bool) 
 	return value, value != ""
 }
 
-// plainLogVariable returns the value of a log variable that counts as unset when it is empty.
+// plainLogVariable returns the value of a log variable that lookupLogVariable does not treat specially.
 func (r *requestReport) plainLogVariable(name string) string {
 	in := r.in
 	end := r.startTime.Add(r.outcome.Duration)
@@ -135,7 +135,7 @@ func (r *requestReport) upstreamVariable(name string) (value string, set bool) {
 	for i := 1; i < len(r.attempts); i++ {
 		separator := ", "
 		if r.attempts[i-1].HeaderDuration != upstream.NotReached {
-			separator = " : " // the previous attempt got a response, which an error page replaced
+			separator = " : " // nginx's separator before the request for an error page
 		}
 		value += separator + r.attemptVariable(&r.attempts[i], name)
 	}
@@ -158,7 +158,7 @@ func (r *requestReport) attemptVariable(attempt *upstream.Attempt, name string) 
 	case "response_time":
 		return formatSeconds(r.responseTime(attempt))
 	case "response_length":
-		// The final attempt's body went to the client. If it had no declared length or no body, use the bytes sent.
+		// If the final response has no Content-Length or no body, report the bytes that were sent to the client.
 		isFinalAttempt := attempt.TotalDuration == upstream.NotReached
 		if isFinalAttempt && (attempt.Length == message.UnknownLength || !message.HasBody(r.in.Method, attempt.Status)) {
 			return formatInt(r.outcome.BytesSent)

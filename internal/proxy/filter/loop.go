@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// loopTokenHeader carries one loop token for each time that a request has passed through a minato instance. The standard
+	// loopTokenHeader carries one token for each time that a request has passed through a minato instance. The standard
 	// Via header is not used, because nginx does not compress responses to requests that have it.
 	loopTokenHeader = "X-Minato-Passes"
 
-	// maxProxyPasses is how often a request may pass through the same instance. A few passes are legitimate, because a pod may
-	// call another host of the same Ingress.
+	// maxProxyPasses is how often a request may pass through the same instance. A few passes are legitimate, because a pod
+	// may call another host of the same Ingress.
 	maxProxyPasses = 10
 )
 

@@ -20,8 +20,8 @@ import (
 
 // Limits for mirrored requests. Requests beyond them are not mirrored, so that a slow mirror never delays a client.
 const (
-	maxIngressMirrorRequests = 64      // in flight to one mirror of an Ingress
-	maxRouteMirrorRequests   = 256     // in flight to one mirror of a Gateway API route
+	maxIngressMirrorRequests = 64      // concurrent requests to one mirror of an Ingress
+	maxRouteMirrorRequests   = 256     // concurrent requests to one mirror of a Gateway API route
 	maxMirrorBodySize        = 1 << 20 // the default body size limit of ingress-nginx
 )
 
@@ -83,8 +83,8 @@ func (c *Chain) MirrorsInFlight() int {
 	return total
 }
 
-// mirrorToServers sends copies of the request to the rule's mirrors. A mirror may be a host of this same proxy, so each
-// copy is marked with a token, and a marked request is not mirrored again. It never answers the request.
+// mirrorToServers sends copies of the request to the rule's mirrors, and never answers the request. A mirror's URL may
+// lead back to this proxy, so each copy is marked, and a marked request is not mirrored again.
 func mirrorToServers(x *exchange) bool {
 	if !x.hasMirrors() || x.errorPageStatus != 0 {
 		return false
@@ -144,10 +144,10 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 	mirrorPath := table.EscapeArgument(x.expandTemplate(mirror.Path), "#")
 	target := cmp.Or(mirrorPath, out.Path+out.Query)
 	if !strings.HasPrefix(target, "/") {
-		target = "/" + target // a variable must not be able to change the host
+		target = "/" + target // the path must not be read as part of the host
 	}
 
-	// The copy outlives the client's request, so it must not share that request's strings.
+	// Clone the strings. They point into the client request's buffer, which the mirrored request outlives.
 	req.request = message.Request{
 		Method: strings.Clone(out.Method),
 		Host:   strings.Clone(cmp.Or(mirror.Host, out.Host)),
@@ -159,7 +159,7 @@ func (x *exchange) startMirrorRequest(mirror *model.Mirror, pool *upstream.Pool,
 	}
 	req.request.Header.Add(loopTokenHeader, copyToken)
 
-	// Send the copy now if its body is complete. appendBody sends it when it is given io.EOF.
+	// Send the mirrored request now if the whole body is available. io.EOF makes appendBody send it.
 	switch {
 	case x.expander.LimitExceeded():
 		req.discard()
@@ -184,7 +184,7 @@ type mirrorRequest struct {
 	budgetClaim     connlimit.Claim
 	request         message.Request
 	body            []byte
-	sentOrDiscarded bool // the request was sent or discarded
+	sentOrDiscarded bool
 }
 
 // appendBody takes the result of one read from the client's body. It sends the request on io.EOF, and discards it on

@@ -30,7 +30,7 @@ func (x *exchange) modifyRequest(policy *model.RoutePolicy) {
 		return
 	}
 
-	// The host is a field of the request, so move a Host header that the route has set there.
+	// If the route sets a Host header, move its value to x.out.Host, from where the host is sent.
 	x.modifyHeader(&x.out.Header, policy.RequestHeaders)
 	if host, ok := x.out.Header.Lookup("Host"); ok {
 		x.out.Host = host

@@ -11,7 +11,7 @@ import (
 // choosePool selects the backend pool for the request, by session affinity or by weight. If that pool has no ready
 // endpoint, it falls back to the rule's default backend or responds with an error.
 func choosePool(x *exchange) bool {
-	if static := x.policy.StaticResponse; static != nil { // a 404 that is sent only after access control has passed
+	if static := x.policy.StaticResponse; static != nil { // a 404 that was postponed until after access control
 		return x.reject(static.Status, noRuleMessage)
 	}
 
@@ -48,7 +48,7 @@ func choosePool(x *exchange) bool {
 		return x.handleEmptyPool()
 	}
 
-	// A backend such as a canary may have its own hash key. That key does not apply to its fallback pool.
+	// A backend such as a canary may set its own key for consistent hashing. Ignore it if a fallback pool is used.
 	hasOwnHashKey := backend.Policy != nil && len(backend.Policy.HashBy) > 0
 	if hasOwnHashKey && x.pool == pools.Get(backend.Pool) {
 		x.call.UseHashKey = true
@@ -85,22 +85,22 @@ func (x *exchange) handleEmptyPool() (answered bool) {
 		return false
 	}
 
-	// Mirrors must still get the request, so let it continue and fail when it is forwarded. Without mirrors, fail now and
-	// do not wait for the body.
+	// If the rule has mirrors, they must still get the request, so fail it later, in forwardToBackend. Otherwise fail now,
+	// without waiting for the body.
 	if x.pool != nil && x.hasMirrors() {
 		return false
 	}
 	return x.handleBackendError(upstream.ErrNoBackend)
 }
 
-// backendForAffinityCookie returns the backend that contains the endpoint from the client's affinity cookie, or nil if there is
-// none. Session affinity takes precedence over weights.
+// backendForAffinityCookie returns the backend that contains the endpoint from the client's affinity cookie, or nil if
+// there is none. Session affinity takes precedence over weights.
 func (x *exchange) backendForAffinityCookie() *table.Backend {
 	if x.call.EndpointID == "" {
 		return nil
 	}
 
-	// The first backend is the main one, and any other is a canary, which may be exempt from sessions.
+	// Backends after the first are canaries. IgnoreInCanary exempts them from session affinity.
 	backends := x.rule.Backends
 	if x.policy.Affinity.IgnoreInCanary && len(backends) > 1 {
 		backends = backends[:1]

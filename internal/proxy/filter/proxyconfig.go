@@ -10,10 +10,9 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// This file applies a model.ProxyConfig, which comes from the ConfigMap of an ingress-nginx class or from parameters.
-
-// applyProxyConfig selects cfg, which may be nil, as the configuration for the request. It also updates the request's
-// origin from the forwarding headers that cfg trusts, unless minato has its own list of trusted proxies.
+// applyProxyConfig makes cfg, which may be nil, the request's configuration. It then takes the client's address,
+// scheme, host and port from the forwarding headers that cfg trusts. A proxy-wide TrustedProxies list disables that
+// step.
 func (x *exchange) applyProxyConfig(cfg *model.ProxyConfig) {
 	x.proxyConfig = cfg
 	x.nginxClass = nil
@@ -53,7 +52,7 @@ func (x *exchange) applyForwardedAsNginx(cfg *model.ProxyConfig) {
 	}
 
 	if proxies.TrustForwarded {
-		// In a list, the first scheme is the client's. Some proxies send "wss" for WebSockets.
+		// If the header is a list, its first scheme is the client's. Some proxies send "wss" for WebSockets.
 		scheme, _, _ := strings.Cut(x.in.Header.Get("X-Forwarded-Proto"), ",")
 		scheme = strings.ToLower(scheme)
 		if scheme == "http" || scheme == "https" || scheme == "ws" || scheme == "wss" {
@@ -63,8 +62,8 @@ func (x *exchange) applyForwardedAsNginx(cfg *model.ProxyConfig) {
 	}
 }
 
-// forwardedFor returns the X-Forwarded-For value to send upstream. It is the client's IP, unless the class appends the
-// peer's IP to the incoming header instead.
+// forwardedFor returns the X-Forwarded-For value to send upstream. By default that is the client's IP. With
+// FullForwardedFor, it is the incoming header plus the IP of the connection's peer.
 func (x *exchange) forwardedFor() string {
 	if x.nginxClass == nil || !x.nginxClass.TrustedProxies.FullForwardedFor {
 		return x.clientIP
@@ -73,8 +72,8 @@ func (x *exchange) forwardedFor() string {
 	return strings.TrimPrefix(hops, ", ")
 }
 
-// shouldStripHeader reports whether a client's header must not be sent upstream. Gateways and some classes allow names
-// with "_" or ".", unless a backend could mistake them for a header that the proxy sets.
+// shouldStripHeader reports whether a client's header must not be sent upstream. Names with "_" or "." are stripped by
+// default. Gateways and some classes allow them, except those that imitate a protected header, as X_Real_IP does.
 func (x *exchange) shouldStripHeader(name string) bool {
 	if !isUnsafeHeaderName(name) {
 		return false
@@ -97,8 +96,8 @@ func (x *exchange) allowsHeaderSpelling(name string) bool {
 	return proxies.AllowDots || (proxies.AllowUnderscores && !strings.Contains(name, "."))
 }
 
-// couldSpoofTrustedHeader reports whether a backend could mistake name for a header that it trusts: one that the class
-// sets, that comes from the auth server, or that describes the client certificate or the original request.
+// couldSpoofTrustedHeader reports whether a backend could mistake name for a header that it trusts. These are the
+// headers from the auth server or the class's settings, ssl-client-* and X-Original-*.
 func (x *exchange) couldSpoofTrustedHeader(name string) bool {
 	isAlias := func(other string) bool { return isHeaderAlias(other, name) }
 
@@ -121,7 +120,7 @@ func (x *exchange) setClassRequestHeaders() {
 	in := x.in.Header
 	out := &x.out.Header
 
-	// If the class trusts X-Forwarded-Host, the backend gets that host, unless minato's own trusted proxies apply.
+	// Use the forwarded host as the Host header, unless the proxy-wide TrustedProxies list overrides the class.
 	if proxies.TrustForwarded && len(x.chain.TrustedProxies) == 0 {
 		x.out.Host = cmp.Or(x.host, x.out.Host)
 	}
@@ -129,7 +128,7 @@ func (x *exchange) setClassRequestHeaders() {
 		setOrDeleteHeader(out, "X-Original-Forwarded-For", in.Join(proxies.ForwardedForHeader))
 		setOrDeleteHeader(out, "X-Original-Forwarded-Host", in.Join(proxies.ForwardedHostHeader))
 	}
-	// Replace the generated request ID with the client's, or with none.
+	// The class disables generated request IDs, so send only the client's ID, if any.
 	if proxies.NoRequestID {
 		setOrDeleteHeader(out, "X-Request-ID", in.Get("X-Request-ID"))
 	}
@@ -147,8 +146,8 @@ func (x *exchange) setClassRequestHeaders() {
 	}
 }
 
-// setBackendHeader sets a header of the backend request, replacing the client's value. In an ingress-nginx class, a
-// header that the proxy sets itself is not replaced; the backend gets both values.
+// setBackendHeader sets a header of the backend request, replacing the client's value. As an exception, an
+// ingress-nginx class adds a second value to a header that the proxy manages, such as X-Forwarded-For.
 func (x *exchange) setBackendHeader(name, value string) {
 	if x.nginxClass != nil && value != "" && proxyManagedHeaders.Has(name) {
 		x.out.Header.Add(name, value)

@@ -35,7 +35,8 @@ func enforceRateLimits(x *exchange) bool {
 	return x.reject(status, "This client has sent too many requests.")
 }
 
-// rateLimiterTable holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be dropped.
+// rateLimiterTable holds the rate limit state of each Ingress. Entries that are unused for limiterIdleTTL may be
+// dropped.
 type rateLimiterTable struct {
 	mu        sync.Mutex
 	byIngress map[model.IngressName]*ingressLimiter
@@ -145,15 +146,15 @@ func (s *rateLimiterTable) forget(ingress model.IngressName) {
 	delete(s.byIngress, ingress)
 }
 
-// maxTrackedClients bounds the memory of a rateLimiter, which keeps two generations of clients. When the current
-// generation reaches this size, it replaces the previous one, whose clients are forgotten.
+// maxTrackedClients bounds the memory of a rateLimiter. When its dueAt map reaches this size, the map becomes
+// olderDueAt, and the clients in the previous olderDueAt are forgotten.
 const maxTrackedClients = 1 << 16
 
 // rateLimiter limits the request rate of each client with the generic cell rate algorithm (GCRA). It stores one
 // timestamp per client: the time at which the client's next request is due at the allowed rate.
 type rateLimiter struct {
 	interval          time.Duration // between two requests at the allowed rate; 0 means no limit
-	burst             time.Duration // how far a client may get ahead of that rate
+	burst             time.Duration // how long before its due time a request is still allowed
 	dueAt, olderDueAt map[netip.Addr]time.Time
 }
 
@@ -175,7 +176,6 @@ func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 		return true
 	}
 
-	// dueAt is when the client's next request is due at the allowed rate. The client may be ahead by up to r.burst.
 	dueAt, inCurrent := r.dueAt[client]
 	if !inCurrent {
 		dueAt = r.olderDueAt[client]
@@ -187,7 +187,7 @@ func (r *rateLimiter) allow(client netip.Addr, now time.Time) bool {
 		return false
 	}
 
-	// To bound memory, start a new generation of clients when the map is full, and forget the oldest generation.
+	// To bound memory, start a new map when this one is full, and forget the clients in the older map.
 	if !inCurrent && len(r.dueAt) >= maxTrackedClients {
 		r.olderDueAt = r.dueAt
 		r.dueAt = map[netip.Addr]time.Time{}

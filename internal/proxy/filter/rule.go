@@ -30,18 +30,18 @@ func findRule(x *exchange) bool {
 	// Browsers reuse a connection for every host that its certificate covers. That may include a host with TLS
 	// passthrough, which needs a connection of its own.
 	if result.Misdirected {
-		x.response.CloseConn = req.SNI == req.Host // the connection predates the passthrough setting
+		x.response.CloseConn = req.SNI == req.Host // SNI matches, so passthrough was enabled after the handshake
 		return x.reject(http.StatusMisdirectedRequest, "The backend of this host ends TLS. Open a connection for this host.")
 	}
 	if result.TLSSettings != nil && x.checkHostTLS(req, result.TLSSettings) {
 		return true
 	}
-	// Snippets have run during the lookup, before the client's address and certificate were known.
+	// The lookup has run nginx snippets, which may need the client's real address or certificate.
 	if result.SnippetRule != nil {
 		result = x.rerunSnippetsIfNeeded(req, result)
 	}
 
-	// If no path matches, the host may still have an Unmatched rule, whose checks run before the 404.
+	// If no path matches, use the host's Unmatched rule, if any. It runs the host's checks and then responds with 404.
 	x.rule = cmp.Or(result.Rule, result.Unmatched)
 	if x.rule == nil {
 		x.applyProxyConfig(x.routes.Plan.Port(req.Port).Controller)
@@ -50,7 +50,8 @@ func findRule(x *exchange) bool {
 	return x.applyRule(result)
 }
 
-// applyRule adopts the policy of the matched rule. It responds with 503 if the rule fails closed.
+// applyRule adopts the policy of the matched rule. It responds with 503 if the rule asks for a protection, such as a
+// kind of authentication, that minato does not support.
 func (x *exchange) applyRule(result table.Result) (answered bool) {
 	x.policy = x.rule.Policy
 	x.requireHTTPS = result.RedirectsToHTTPS()

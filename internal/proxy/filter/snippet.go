@@ -14,17 +14,17 @@ import (
 	"minato/internal/route/table"
 )
 
-// rerunSnippetsIfNeeded repeats the route lookup if snippets ran with incomplete information about the client. The client's
-// address, the allowed header names and the certificate verdict are known only after the host has been found. As in
-// ingress-nginx, snippets never see a forwarded scheme or host.
+// rerunSnippetsIfNeeded repeats the route lookup, which also runs the nginx snippets. The first lookup ran before the
+// host's settings were known. So its snippets could not see the forwarded client address, the client certificate, or
+// headers with underscores. As in ingress-nginx, snippets never see a forwarded scheme or host.
 func (x *exchange) rerunSnippetsIfNeeded(req table.Request, result table.Result) table.Result {
-	// Find out which client address the class would trust. applyProxyConfig changes x.origin, so restore it.
+	// Get the forwarded client address without changing the request yet.
 	original := x.origin
 	x.applyProxyConfig(result.SnippetRule.Controller)
 	forwarded := x.origin
 	x.origin = original
 
-	// The first result stands if the snippets would see nothing new.
+	// Keep the first result if a second lookup would get the same input.
 	allowsUnderscores := x.nginxClass != nil && x.nginxClass.TrustedProxies.AllowUnderscores
 	if forwarded.clientAddr == original.clientAddr && x.certVerdict == nil && !allowsUnderscores {
 		return result
@@ -38,8 +38,8 @@ func (x *exchange) rerunSnippetsIfNeeded(req table.Request, result table.Result)
 	return result
 }
 
-// applySnippetRequestHeaders applies a snippet's header changes to the incoming request itself, so that access control and
-// variables see the new values.
+// applySnippetRequestHeaders applies a snippet's header changes to the incoming request itself, so that access control
+// and variables see the new values.
 func applySnippetRequestHeaders(x *exchange) bool {
 	snippet := x.policy.Snippet
 	if snippet == nil {
@@ -114,14 +114,14 @@ func (x *exchange) prepareSnippetResponse(snippet *model.Snippet) {
 	switch {
 	case static.Status == http.StatusNoContent:
 		h.Del("Content-Type")
-	// An error status without a body of its own keeps the default type.
+	// Leave the type alone for an error status without a body.
 	case contentType != "" && (static.Status < http.StatusBadRequest || static.Body.String() != ""):
 		h.Set("Content-Type", contentType)
 	}
 }
 
-// applyResponseHeaders applies the response headers of an Ingress policy. values holds their expanded values, in the
-// same order. As in nginx, add_header is applied last, regardless of its position in the snippet.
+// applyResponseHeaders applies x.policy.ResponseHeaders to the response. values[i] is the value of the ith header, with
+// its variables expanded. As in nginx, add_header is applied last, regardless of its position in the snippet.
 func (x *exchange) applyResponseHeaders(values []string) {
 	h := &x.response.Header
 	succeeded := isSuccessOrRedirect(x.response.Status)

@@ -74,9 +74,9 @@ func (x *exchange) expandSubstitutions(templates []model.SubFilterPair) []substi
 // a match.
 type subFilterStream struct {
 	message.Stream
-	pairs         []substitution // still searched for; if two match at the same position, the first wins
+	pairs         []substitution // if two match at the same position, the first wins
 	replaceOnce   bool           // replace only the first match of each pair
-	canStartMatch [256]bool      // true for the first byte of each search string, in lower case
+	canStartMatch [256]bool      // indexed by lower-case byte; true if a search string starts with it
 
 	buffer     [16 * model.MaxSubFilterLength]byte
 	unsearched []byte // the part of buffer that has not been searched yet
@@ -96,7 +96,7 @@ func (s *subFilterStream) Ready() bool { return s.fillOutput() || s.readErr != n
 
 // Read reads from the backend at most once per call, so that the caller can flush its data before blocking again.
 func (s *subFilterStream) Read(p []byte) (int, error) {
-	// If more input is needed, move the bytes of a partial match to the start of the buffer, and read behind them.
+	// Read more input if needed. Keep the bytes of a partial match in front of it.
 	if !s.fillOutput() && s.readErr == nil {
 		kept := copy(s.buffer[:], s.unsearched)
 		read, err := s.Stream.Read(s.buffer[kept:])
@@ -116,7 +116,7 @@ func (s *subFilterStream) Read(p []byte) (int, error) {
 	return n, s.readErr
 }
 
-// fillOutput processes pending bytes until s.output is not empty. It returns false if that needs more input.
+// fillOutput searches and replaces until s.output is not empty. It returns false if that needs more input.
 func (s *subFilterStream) fillOutput() bool {
 	for s.output == "" {
 		offset, pairIndex := s.findMatch()
@@ -124,7 +124,7 @@ func (s *subFilterStream) fillOutput() bool {
 		case offset > 0: // pass through the bytes before the match
 			s.output = message.UnsafeString(s.unsearched[:offset])
 			s.unsearched = s.unsearched[offset:]
-		case pairIndex < 0: // nothing is pending, or only the start of a possible match
+		case pairIndex < 0: // no input is left, or only the start of a possible match
 			return false
 		default: // a match is at the start, so emit its replacement
 			s.output = s.pairs[pairIndex].to
@@ -137,8 +137,8 @@ func (s *subFilterStream) fillOutput() bool {
 	return true
 }
 
-// findMatch returns the offset of the first match in s.pending and the index of its pair. If there is no complete match
-// yet, the index is -1, and the offset is the number of bytes that can be passed through unchanged.
+// findMatch returns the offset of the first match in s.unsearched, and its index in s.pairs. Without a complete match,
+// the index is -1, and the offset is the number of bytes that can be passed through unchanged.
 func (s *subFilterStream) findMatch() (offset, pairIndex int) {
 	for offset, c := range s.unsearched {
 		if !s.canStartMatch[lowerByte(c)] {

@@ -30,8 +30,8 @@ func checkSyntax(x *exchange) bool {
 	return false
 }
 
-// isValidRequestLine validates the method, query and host as nginx does. HTTP/2 can carry values that would form a
-// different request line when they are forwarded to a backend.
+// isValidRequestLine validates the method, query and host as nginx does. Over HTTP/2, these can contain characters such
+// as spaces, which would change the meaning of the HTTP/1.1 request line that the backend gets.
 func isValidRequestLine(r *message.Request) bool {
 	for _, c := range []byte(r.Method) {
 		if (c < 'A' || c > 'Z') && c != '-' && c != '_' {

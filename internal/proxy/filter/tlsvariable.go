@@ -39,7 +39,7 @@ func (x *exchange) tlsVariable(name string) string {
 	if x.certVerdict != nil {
 		return x.clientCertVariable(name)
 	}
-	if name == "client_verify" { // a certificate that was presented to another host is ignored
+	if name == "client_verify" { // this host did not ask for a certificate, or got none
 		return "NONE"
 	}
 	return ""
@@ -74,7 +74,7 @@ func (x *exchange) clientCertVariable(name string) string {
 	case "client_escaped_cert":
 		certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 		return strings.ReplaceAll(url.QueryEscape(string(certPEM)), "+", "%20")
-	case "client_cert": // nginx folds the lines, and servers read each fold as a space
+	case "client_cert": // nginx sends a folded header, and servers read each fold as a space
 		certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
 		return strings.Join(strings.Fields(string(certPEM)), " ")
 	case "client_serial":

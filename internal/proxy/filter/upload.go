@@ -10,8 +10,8 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// upload wraps a client's request body to enforce a size limit and a read timeout. A Transport reads it concurrently
-// with the exchange, and may still try to read it after the exchange has ended.
+// upload wraps a client's request body to enforce a size limit and a read timeout. The backend's Transport reads it
+// from another goroutine, possibly even after the request has ended.
 type upload struct {
 	message.Stream                   // must not be used after closeAndWait
 	client         message.Responder // must not be used after closeAndWait
@@ -61,9 +61,9 @@ func (u *upload) Read(p []byte) (int, error) {
 		err = errBodyTooLarge
 	}
 	if err == io.EOF {
-		_ = u.client.SetReadDeadline(time.Time{}) // the HTTP server keeps reading the connection with its own timeouts
+		_ = u.client.SetReadDeadline(time.Time{}) // the body's deadline must not affect the HTTP server's later reads
 	}
-	if err == io.EOF || !u.closed { // any other error after Close was caused by Close
+	if err == io.EOF || !u.closed { // ignore an error that Close has caused
 		u.readErr = err
 	}
 
@@ -139,7 +139,7 @@ type duplexResponse struct {
 }
 
 func (d *duplexResponse) Read(p []byte) (int, error) {
-	// Extend the deadline only occasionally: with HTTP/2, each change costs a message to the connection's goroutine.
+	// Extend the read deadline only occasionally, because that is expensive with HTTP/2.
 	u := d.upload
 	extendInterval := u.readTimeout / 64
 	if time.Since(d.deadlineExtendedAt) > extendInterval {

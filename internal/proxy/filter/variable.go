@@ -146,7 +146,7 @@ func (x *exchange) snippetVariable(name string) string {
 		return "$"
 	case table.AllValuesPrefix + "http_cookie":
 		return req.Header.JoinWith("Cookie", "; ")
-	case "upstream_http_set_cookie": // not joined, because a browser would read a list as one broken cookie
+	case "upstream_http_set_cookie": // only the first value: a browser would read a joined list as one cookie
 		return x.authResponseHeader.Get("Set-Cookie")
 	}
 

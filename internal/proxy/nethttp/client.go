@@ -43,8 +43,8 @@ func NewClient(
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, socket, err := dial(ctx)
 		if err == nil {
-			// http.Transport resends a request when a reused connection fails, even by a read timeout. Extend that
-			// timeout, so that ResponseHeaderTimeout expires first.
+			// Make the socket's read timeout longer than ResponseHeaderTimeout. If the socket timed out first on a reused
+			// connection, http.Transport would send the request again.
 			socket.ReadTimeout += socket.ReadTimeout / 8
 		}
 		return conn, err
@@ -230,10 +230,10 @@ func (c *callState) onInterimResponse(status int, h textproto.MIMEHeader) error 
 	if c.interimCount > message.MaxInterimResponses {
 		return message.ErrTooManyInterim
 	}
-	if status == http.StatusSwitchingProtocols { // only HTTP/2 reports 101 here, and it has no upgrades
+	if status == http.StatusSwitchingProtocols { // happens only with HTTP/2, which has no upgrades
 		return message.ErrUnexpectedUpgrade
 	}
-	if c.interimWriter == nil || status == http.StatusContinue { // the server side sends its own 100
+	if c.interimWriter == nil || status == http.StatusContinue { // the proxy sends its own "100 Continue"
 		return nil
 	}
 

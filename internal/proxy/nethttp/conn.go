@@ -9,12 +9,13 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// framingCheckConn is an HTTP/1 client connection that passes all bytes through a framingScanner before net/http sees them.
+// framingCheckConn is an HTTP/1 client connection that passes all bytes through a framingScanner before net/http sees
+// them.
 type framingCheckConn struct {
 	net.Conn
 	ctx                 context.Context
 	scanner             framingScanner
-	sawAmbiguousFraming atomic.Bool // ambiguous framing was found, so nothing more is read
+	sawAmbiguousFraming atomic.Bool // nothing more is read after that
 	midRequest          atomic.Bool // the last read ended in the middle of a request
 	upgraded            atomic.Bool // the connection now carries another protocol, such as WebSocket
 	closed              atomic.Bool
@@ -23,8 +24,8 @@ type framingCheckConn struct {
 	rejections     *message.RejectionCounter
 }
 
-// Read returns the bytes that the scanner accepts. After ambiguous framing, it returns the bytes before the fault, and
-// from then on ErrAmbiguousFraming. It reads again if the scanner has removed all bytes as empty lines.
+// Read returns the bytes that the scanner accepts. If a request has ambiguous framing, Read returns the bytes up to
+// that point, and then only ErrAmbiguousFraming. Empty lines between requests are skipped.
 func (c *framingCheckConn) Read(p []byte) (int, error) {
 	for !c.sawAmbiguousFraming.Load() {
 		if c.closed.Load() {

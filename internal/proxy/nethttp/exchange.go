@@ -30,7 +30,7 @@ type exchange struct {
 	upload        requestBody
 	watchdog      *writeWatchdog // nil with HTTP/1.1, whose connection has its own write timeout
 	responseSent  bool
-	headerStorage [16]message.Field // enough for most requests
+	headerStorage [16]message.Field // backs request.Header, and is large enough for most requests
 }
 
 var exchangePool = sync.Pool{New: func() any { return new(exchange) }}
@@ -41,8 +41,8 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	rejections *message.RejectionCounter) {
 	growStack()
 	if r.ProtoMajor == 2 && r.ContentLength != 0 {
-		// Close the request body early to free its buffer. Otherwise the buffer would stay allocated, outside any budget,
-		// while the end of the response waits for a slow client.
+		// Free the request body's buffer on return. net/http would keep it, outside the memory budget, until a slow client
+		// has read the end of the response.
 		defer r.Body.Close()
 	}
 
@@ -67,7 +67,7 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 		x.request.Query = "?" + r.URL.RawQuery
 	}
 
-	// framed is set only for HTTP/1. Tell it that the next response comes from the handler, and is not a rejection.
+	// Keep framingCheckConn.Write from counting the handler's response as a rejection by net/http.
 	if x.client.http1Conn != nil {
 		x.client.http1Conn.reachedHandler.Store(true)
 	}
@@ -94,7 +94,7 @@ func serveHTTP(h message.Handler, w http.ResponseWriter, r *http.Request, ioTime
 	h.Serve(r.Context(), &x.request, x)
 	// Without a complete response, abort the connection or stream. net/http does that on this panic.
 	if !x.responseSent {
-		if x.client.http1Conn != nil { // or http.Server waits for the rest of the body before it closes the connection
+		if x.client.http1Conn != nil { // do not let http.Server wait for the rest of the body before closing
 			_ = x.controller.SetReadDeadline(wire.ExpiredDeadline())
 		}
 		panic(http.ErrAbortHandler)
@@ -140,7 +140,7 @@ func (x *exchange) prepareHTTP1(r *http.Request) {
 		x.request.Upgrade = x.request.Header.Upgrade()
 	}
 	if r.ContentLength != 0 {
-		// If the handler ignores the body, http.Server drains it before responding, however long the client takes.
+		// Without a deadline, http.Server would wait forever to drain a body that the handler ignores.
 		_ = x.controller.SetReadDeadline(time.Now().Add(x.ioTimeout))
 	}
 }
@@ -175,7 +175,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 		return
 	}
 	if x.client.http1Conn != nil && x.isUploading() && x.request.Header.Get("Expect") != "" {
-		return // reading the body may write "100 Continue" now, and net/http does not synchronize the two
+		return // net/http may write "100 Continue" during the upload, which would race with this response
 	}
 
 	// net/http uses the same header map for all responses. Save its content, and restore it after the 1xx response.
@@ -184,8 +184,8 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 	clear(header)
 	copyHeader(header, h)
 	if x.request.Protocol == "HTTP/2.0" {
-		// After a stream reset, WriteHeader returns while another goroutine still reads the map. Setting this key makes
-		// net/http give that goroutine a copy.
+		// A Content-Length key makes net/http copy the map. Without the copy, its writer goroutine could still be reading the
+		// map after a stream reset, while the code below changes it.
 		header["Content-Length"] = nil
 	}
 
@@ -200,7 +200,7 @@ func (x *exchange) WriteInterim(status int, h message.Header) {
 
 // Respond implements message.Responder. It sends the response, and returns the number of body bytes sent.
 func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
-	if x.watchdog.hasTimedOut() { // in HTTP/3, the response would follow a partly written 1xx response
+	if x.watchdog.hasTimedOut() { // a 1xx response timed out halfway, so nothing valid can follow it
 		return 0, os.ErrDeadlineExceeded
 	}
 
@@ -226,7 +226,7 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 		h.Set("Connection", "close")
 	}
 	if partlyReadHTTP1 {
-		_ = x.controller.EnableFullDuplex() // or the server reads the rest of the body before it lets the response begin
+		_ = x.controller.EnableFullDuplex() // otherwise net/http reads the rest of the body before it responds
 	}
 
 	x.w.WriteHeader(r.Status)
@@ -243,12 +243,13 @@ func (x *exchange) Respond(r *message.Response) (sent int64, err error) {
 
 	rejectedMidUpload := uploading && !partlyReadHTTP1 && r.Status >= http.StatusMultipleChoices
 	if rejectedMidUpload && sent > 0 && err == nil {
-		// net/http resets the stream after the response, and curl 7.88 drops a body that arrives together with the reset.
+		// net/http resets the stream after the response. Send the body first and pause, because curl 7.88 drops a body that
+		// arrives together with the reset.
 		err = x.flush()
 		time.Sleep(wire.SlowPathDelay)
 	}
 
-	// If the filter chain asks for it, wait here for the last bytes, which net/http would send after the handler returns.
+	// Wait until the last bytes are sent, if requested. By default net/http sends them after the handler has returned.
 	if r.Flush && sent > 0 && err == nil {
 		err = x.flushFinal()
 	}
@@ -298,14 +299,15 @@ func (x *exchange) copyBody(src message.Stream) (sent int64, err error) {
 		return sent, nil
 	}
 
-	err = x.flush() // otherwise a short body gets a Content-Length, which rules out a trailer
+	err = x.flush() // without a flush, net/http adds Content-Length to a short body and sends no trailer
 	for _, f := range src.Trailer().Clone() {
 		x.w.Header().Add(http.TrailerPrefix+http.CanonicalHeaderKey(f.Name), f.Value)
 	}
 	return sent, err
 }
 
-// writeBody writes part of the response body, under the watchdog once the body outgrows net/http's buffer.
+// writeBody writes part of the response body. Once the body exceeds net/http's buffer, a write can block, so the
+// watchdog limits its duration.
 func (x *exchange) writeBody(p []byte, alreadySent int64) error {
 	if alreadySent+int64(len(p)) >= responseBufferSize {
 		x.ensureWatchdog()
@@ -323,14 +325,14 @@ func (x *exchange) ensureWatchdog() {
 		x.watchdog = &writeWatchdog{
 			timeout:       x.ioTimeout,
 			activeWriters: &x.client.activeWriters,
-			// HTTP/2 supports write deadlines, so there is no error to handle.
+			// This cannot fail, because streams support write deadlines.
 			resetStream: func() { _ = x.controller.SetWriteDeadline(wire.ExpiredDeadline()) },
 		}
 	}
 }
 
-// flushFinal flushes the end of a response. With HTTP/3 the flush has a timeout, and with net/http it has none. That
-// matches the final flush that each server would otherwise do itself.
+// flushFinal flushes the end of a response, with the same timeout as the server's own final flush: the I/O timeout for
+// HTTP/3, and none for HTTP/1 and HTTP/2.
 func (x *exchange) flushFinal() error {
 	if x.request.Protocol == "HTTP/3.0" {
 		return x.flush()

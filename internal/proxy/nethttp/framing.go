@@ -37,12 +37,12 @@ const (
 const maxLineBytes = 64 << 10
 
 // scan processes the next bytes from the connection, and returns how many of them may be passed to net/http. It removes
-// empty lines before a request from p (RFC 9112, section 2.2), and stops before the end of a rejected line.
+// empty lines before a request from p (RFC 9112, section 2.2). If it rejects a line, the count omits that line's end.
 func (f *framingScanner) scan(p []byte) (int, error) {
 	for i := 0; i < len(p); {
 		switch f.state {
 		case stateBeforeRequest:
-			// Cut empty lines out of p. The first other byte starts a request, with a fresh state.
+			// Remove empty lines from p. Any other byte starts a new request.
 			rest := bytes.TrimLeft(p[i:], "\r\n")
 			kept := copy(p[i:], rest)
 			p = p[:i+kept]

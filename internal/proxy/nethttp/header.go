@@ -50,8 +50,8 @@ func copyHeader(dst http.Header, src message.Header) {
 }
 
 // markReplayable controls whether http.Transport resends a PUT or POST after a reused connection fails. The Transport
-// resends it if an idempotency header is present under its canonical name, even without a value. So a replayable
-// request gets an empty header. In any other request, a header from the client is hidden by lower-casing its name.
+// does so if the header map has an Idempotency-Key entry. To enable that, markReplayable adds an empty entry. To
+// prevent it, markReplayable lower-cases the name of the client's entry, which the Transport then does not find.
 func markReplayable(h http.Header, replayable bool) {
 	for _, name := range [...]string{"Idempotency-Key", "X-Idempotency-Key"} {
 		values, present := h[name]

@@ -56,7 +56,7 @@ type quicConn struct {
 	clientConn
 	conn               *quic.Conn
 	abortCtx           context.Context    // cancelled when the connection must be closed
-	startDraining      context.CancelFunc // rejects new requests, and closes after the running ones
+	startDraining      context.CancelFunc // refuses new requests; the connection closes after the last one
 	activeStreams      atomic.Int32
 	headerMemoryClaims sync.Map                  // quic.StreamID to *connlimit.Claim, while the header is being read
 	lastStreamEndedAt  atomic.Pointer[time.Time] // nil until a stream has ended
@@ -64,8 +64,8 @@ type quicConn struct {
 
 type quicConnKey struct{}
 
-// streamMemoryBytes is the memory reserved for a new stream: its goroutine, and the largest header in a buffer that
-// grows by doubling.
+// streamMemoryBytes is the memory reserved for a new stream. It covers the stream's goroutine, and a buffer for the
+// largest allowed header.
 const streamMemoryBytes = 80 << 10
 
 // Serve accepts clients until drainCtx ends. It then refuses new clients and requests, and returns once the running
@@ -155,7 +155,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	c.info = c.DescribeConn(conn.ConnectionState().TLS)
 	defer c.info.MarkClosed()
 
-	// On return, close the connection first. That ends the goroutines below, which running then waits for.
+	// The deferred close runs first and ends the goroutines, so that Wait can return.
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer closeQUICConn(conn)
@@ -164,8 +164,8 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	defer startDraining()
 	c.startDraining = startDraining
 
-	// The route of a request is not known until its header is read. So all such requests are charged to one made-up
-	// namespace. One namespace cannot use the whole budget, which leaves a quarter of it for TCP.
+	// A request's namespace is unknown until its header is read, so charge it to a placeholder namespace until then. A
+	// namespace may use only three quarters of the budget, which leaves the rest for TCP clients.
 	holder := connlimit.Holder{Client: c.info.SocketAddr, Namespace: "(HTTP/3)"}
 	server := &http3.Server{
 		MaxHeaderBytes:    message.MaxRequestHeaderBytes,
@@ -193,8 +193,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 		}
 	})
 
-	// Serve the request streams. Each one first reserves memory for its header, and is rejected if there is none or the
-	// connection is draining.
+	// Serve the request streams. Reject a stream if there is no memory for its header, or if the connection is draining.
 	running.Go(func() {
 		for {
 			s, err := conn.AcceptStream(c.abortCtx)
@@ -213,7 +212,7 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 			c.headerMemoryClaims.Store(s.StreamID(), &claim)
 			running.Go(func() {
 				raw.HandleRequestStream(s)
-				// serveRequest releases the claim. If it is still held, the request never reached the handler.
+				// If serveRequest has not released the header's memory, the request never reached the handler.
 				if c.releaseHeaderClaim(s.StreamID()) {
 					h.countUnhandledStream(s)
 				}
@@ -226,8 +225,8 @@ func (h *HTTP3Server) serveConn(serverDrainCtx context.Context, conn *quic.Conn)
 	// Wait until the connection is idle or must drain. Then reject new requests, and let the last responses arrive.
 	c.awaitIdle(drainCtx)
 	if drainCtx.Err() == nil && c.IdleTimeout > maxQuietChecks*quietInterval {
-		// The last response arrived long ago, so close at once. Draining would reject new requests, which makes clients
-		// switch to TCP.
+		// The connection has been idle long enough for all responses to arrive, so close it now. Draining it would reject new
+		// requests, which makes clients switch to TCP.
 		return
 	}
 
@@ -251,8 +250,8 @@ func rejectStream(s *quic.Stream) {
 	s.CancelWrite(quic.StreamErrorCode(http3.ErrCodeRequestRejected))
 }
 
-// awaitIdle blocks until the connection has been idle for IdleTimeout, starts draining, or is aborted. It replaces the
-// idle timer of http3.Server, which would keep a closed connection's memory alive until it fires.
+// awaitIdle blocks until the connection has been idle for IdleTimeout, starts draining, or is aborted. The idle timer
+// of http3.Server is not used, because it would keep a closed connection in memory until it fires.
 func (c *quicConn) awaitIdle(drainCtx context.Context) {
 	for remaining := c.IdleTimeout; remaining > 0; {
 		select {
@@ -294,7 +293,7 @@ func (c *quicConn) awaitResponsesDelivered() {
 
 		switch {
 		case wasBusy || c.activeStreams.Load() > 0:
-			checks = -1 // a request was running, so the loop starts again at 0
+			checks = -1 // a request was running, so restart the count
 		case packetsBefore == c.conn.ConnectionStats().PacketsSent: // nothing was retransmitted
 			return
 		}
@@ -311,15 +310,15 @@ func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.R
 
 	delete(r.Header, "Host") // quic-go has checked that it matches r.Host
 
-	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // net/http does this for HTTP/2
+	if strings.EqualFold(r.Header.Get("Expect"), "100-continue") { // unlike net/http, quic-go does not answer this
 		delete(r.Header, "Expect")
-		w.WriteHeader(http.StatusContinue) // never blocks: quic-go buffers a write this small regardless of the window
+		w.WriteHeader(http.StatusContinue) // never blocks, because quic-go buffers such a small write
 	}
 
 	stream := r.Body.(interface{ StreamID() quic.StreamID }).StreamID()
 	detectEmptyBody(w, r, h.IOTimeout)
 
-	// From here on the request is charged to its own site, so that one slow site cannot block HTTP/3 for all.
+	// From now on the filters charge the request to its own host, so that one slow host cannot block HTTP/3 for all.
 	c.releaseHeaderClaim(stream)
 	serveHTTP(h.Handler, w, r, h.IOTimeout, h.Rejections)
 
@@ -329,8 +328,8 @@ func (h *HTTP3Server) serveRequest(c *quicConn, w http.ResponseWriter, r *http.R
 		c.startDraining()
 	}
 
-	// Limit how long quic-go may take to send the data that it still buffers. Streams take turns, so allow one more
-	// timeout for each other stream that is writing.
+	// Limit how long quic-go may take to send the rest of the response. Streams share the connection's bandwidth, so allow
+	// one more timeout for each other stream that is writing.
 	flushTimeout := time.Duration(1+c.activeWriters.Load()) * h.IOTimeout
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(flushTimeout))
 }

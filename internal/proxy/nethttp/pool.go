@@ -32,18 +32,18 @@ type pooledConn struct {
 	*http.ClientConn
 	socket                *wire.BackendConn
 	activeRequests        uint32
-	requestsWithoutStream atomic.Int32 // requests that have no stream yet, and so are not counted by ClientConn
+	requestsWithoutStream atomic.Int32 // reserved here, but not yet counted by ClientConn
 	gotResponse           bool         // a response has arrived, so the backend's stream limit is known
-	refusesNewRequests    bool         // takes no new requests; closed when idle, unless a response arrives
+	refusesNewRequests    bool         // also closes the connection when idle; recordResponse clears it
 }
 
 // freeStreams returns a lower bound on how many more requests the connection can take. The caller holds the pool's
 // mutex.
 //
-// ClientConn.Reserve would be exact, but can deadlock. If the backend lowers its limit, one request waits for a free
-// stream, while the requests queued behind it hold the reservations for all streams.
+// ClientConn.Reserve would be exact, but can deadlock when the backend lowers its stream limit. The first queued
+// request then waits for a free stream, but all streams are reserved by the requests behind it.
 func (c *pooledConn) freeStreams() int {
-	// Load this first, so that a request that starts in between is counted twice rather than missed.
+	// Load the counter before calling Available, so that a request that gets its stream in between is not missed.
 	starting := int(c.requestsWithoutStream.Load())
 	return c.Available() - starting
 }
@@ -54,8 +54,8 @@ func newConnPool(dial message.DialFunc, idleTimeout time.Duration) *connPool {
 	return p
 }
 
-// newHTTP2Conn starts HTTP/2 on a connection, and closes the connection if that fails. It claims that the connection is
-// unencrypted, because net/http would speak HTTP/1.1 to a TLS backend without ALPN.
+// newHTTP2Conn starts HTTP/2 on a connection, and closes the connection if that fails. It tells net/http to use
+// unencrypted HTTP/2 even over TLS, because net/http would otherwise use HTTP/1.1 with a backend that lacks ALPN.
 func newHTTP2Conn(conn net.Conn, idleTimeout time.Duration) (*http.ClientConn, error) {
 	transport := newTransport(idleTimeout)
 	transport.Protocols.SetUnencryptedHTTP2(true)
@@ -74,7 +74,7 @@ func newHTTP2Conn(conn net.Conn, idleTimeout time.Duration) (*http.ClientConn, e
 type connLease struct {
 	io.ReadCloser
 	pool         *connPool
-	needsOwnConn bool // the attempt needs a new connection of its own
+	needsOwnConn bool
 	conn         *pooledConn
 	hasStarted   atomic.Bool
 	releaseOnce  sync.Once
@@ -91,10 +91,10 @@ func (l *connLease) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	l.conn = conn
-	// The request counts as starting until its headers are written, or until RoundTrip has returned.
+	// The request counts in requestsWithoutStream until its headers are written or RoundTrip returns.
 	trace := httptrace.ContextClientTrace(r.Context())
 	trace.WroteHeaders = l.markStarted
-	trace.GotConn(httptrace.GotConnInfo{Conn: conn.socket}) // unlike a Transport, a ClientConn does not call it
+	trace.GotConn(httptrace.GotConnInfo{Conn: conn.socket}) // http.ClientConn does not call this hook itself
 
 	response, err := conn.RoundTrip(r)
 	l.markStarted()
@@ -136,15 +136,16 @@ func (p *connPool) acquireConn(ctx context.Context, exclusive bool) (*pooledConn
 		return nil, err
 	}
 
-	if c := p.reserveSharedConn(exclusive); c != nil { // another dial was faster
+	if c := p.reserveSharedConn(exclusive); c != nil { // another request has added a connection meanwhile
 		conn.Close()
 		return c, nil
 	}
 	return p.addConn(conn, &pooledConn{socket: socket, activeRequests: 1, refusesNewRequests: exclusive})
 }
 
-// dialDetached dials the backend. It lets one dial at a time outlive its request and add its connection to the pool.
-// Otherwise, requests with deadlines shorter than the handshake would never get a connection.
+// dialDetached dials the backend. If the request is canceled first, the dial continues and adds its connection to the
+// pool; at most one dial at a time does so. Otherwise, requests with deadlines shorter than the handshake would never
+// get a connection.
 func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
 	if p.hasDetachedDial.Swap(true) {
 		return p.dial(ctx)
@@ -179,13 +180,13 @@ func (p *connPool) dialDetached(ctx context.Context) (net.Conn, *wire.BackendCon
 
 // addConn starts HTTP/2 on conn, and keeps c in the pool until it closes.
 func (p *connPool) addConn(conn net.Conn, c *pooledConn) (_ *pooledConn, err error) {
-	c.socket.IgnoreCloseOnWrite = true // a GOAWAY may still be unread
+	c.socket.IgnoreCloseOnWrite = true // so that a GOAWAY sent just before the backend closed is still read
 	c.ClientConn, err = newHTTP2Conn(conn, p.idleTimeout)
 	if err != nil {
 		return nil, message.DialError{Err: err}
 	}
 
-	// The request that has dialed the connection, if any, has no stream yet.
+	// If a request is waiting for this connection, it has no stream yet.
 	c.requestsWithoutStream.Store(int32(c.activeRequests))
 
 	p.mu.Lock()
@@ -211,7 +212,7 @@ func (p *connPool) reserveSharedConn(exclusive bool) *pooledConn {
 	defer p.mu.Unlock()
 
 	for _, c := range p.conns {
-		// Until its first response, a connection's stream limit is unknown, so assume the limit seen last.
+		// A connection's stream limit is unknown until its first response. Until then, assume that of earlier connections.
 		mayShare := !c.refusesNewRequests && (c.gotResponse || c.activeRequests < p.maxStreams.Load())
 		if mayShare && c.freeStreams() > 0 {
 			c.activeRequests++
@@ -235,20 +236,19 @@ func (p *connPool) recordResponse(c *pooledConn) {
 
 // updateMaxStreams records a lower bound on the backend's stream limit. The caller holds p.mu.
 func (p *connPool) updateMaxStreams(c *pooledConn) {
-	limit := 1 // a full connection may be over its limit
+	limit := 1 // a full connection's request count may exceed the limit, so assume the minimum
 	if free := c.freeStreams(); free > 0 {
 		limit = free + c.InFlight()
 	}
 	p.maxStreams.Store(uint32(limit))
 }
 
-// releaseConn ends one request on c, and closes c if it is no longer needed. stalled means that the connection has
-// stopped making progress. The idle connections are then closed too.
+// releaseConn ends one request on c, and closes c if it is no longer needed. If c has stalled, as when its packets are
+// dropped, releaseConn also closes the pool's idle connections.
 func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	p.mu.Lock()
 	c.activeRequests--
 	unneeded := c.activeRequests == 0 && (c.Available() == 0 || p.isSpare(c)) // Available is 0 after a GOAWAY
-	// keep new requests off a connection that is going to close
 	c.refusesNewRequests = c.refusesNewRequests || stalled || unneeded
 	shouldClose := c.refusesNewRequests && c.activeRequests == 0
 	p.mu.Unlock()
@@ -256,13 +256,13 @@ func (p *connPool) releaseConn(c *pooledConn, stalled bool) {
 	if shouldClose {
 		c.Close()
 	}
-	if stalled { // otherwise each idle connection would fail a request too
+	if stalled { // the idle connections are probably dead too, and each would fail a request
 		p.closeIdle()
 	}
 }
 
-// isSpare reports whether c can be closed because the other idle connections have enough capacity. Enough is
-// message.MaxIdleConns requests, the same as for an HTTP/1.1 pool. The caller holds p.mu.
+// isSpare reports whether c can be closed because the other idle connections can take message.MaxIdleConns requests, as
+// many as an HTTP/1.1 pool keeps ready. The caller holds p.mu.
 func (p *connPool) isSpare(c *pooledConn) bool {
 	var idleCapacity int64
 	for _, other := range p.conns {
@@ -280,7 +280,7 @@ func (p *connPool) removeConn(closed *pooledConn) {
 	p.conns = slices.DeleteFunc(p.conns, func(c *pooledConn) bool { return c == closed })
 }
 
-// closeIdle closes the connections without requests. It first marks them as exclusive, so that no request takes one.
+// closeIdle closes the connections that have no active requests.
 func (p *connPool) closeIdle() {
 	var idle []*pooledConn
 	p.mu.Lock()

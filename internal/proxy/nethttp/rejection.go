@@ -19,7 +19,7 @@ import (
 // Write sends response bytes, and counts the error responses that net/http generates without calling the handler.
 // Rejections for ambiguous framing are left out, because Read has already counted them.
 func (c *framingCheckConn) Write(p []byte) (int, error) {
-	// Setting the flag here makes sure that only the first write of a response is examined.
+	// Set reachedHandler, so that only the first write of a response is examined.
 	if !c.reachedHandler.Swap(true) && !c.sawAmbiguousFraming.Load() {
 		// After "HTTP/1." come the minor version, a space and the three digits of the status.
 		if rest, ok := bytes.CutPrefix(p, []byte("HTTP/1.")); ok && len(rest) >= len("1 400") {
@@ -30,7 +30,7 @@ func (c *framingCheckConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// countHTTP2Error counts a rejection by net/http's label for the error, such as "stream_PROTOCOL_ERROR_bad_path".
+// countHTTP2Error counts a malformed request. label is net/http's name for it, as in "stream_PROTOCOL_ERROR_bad_path".
 func (s *Server) countHTTP2Error(label string) {
 	detail, isRequestError := strings.CutPrefix(label, "stream_PROTOCOL_ERROR_")
 	switch {
@@ -52,7 +52,7 @@ func (h *HTTP3Server) countUnhandledStream(s *quic.Stream) {
 	cause := context.Cause(s.Context())
 	reset, ok := errors.AsType[*quic.StreamError](cause)
 	switch {
-	case errors.Is(cause, quic.ErrStreamClosed): // quic-go has responded itself, which it does only with 431
+	case errors.Is(cause, quic.ErrStreamClosed): // quic-go has sent its own response, which is always 431
 		h.Rejections.Inc(message.HeaderTooLarge)
 	case ok && !reset.Remote && reset.ErrorCode == quic.StreamErrorCode(http3.ErrCodeMessageError):
 		h.Rejections.Inc(message.OtherReason)

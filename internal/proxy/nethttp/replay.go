@@ -7,8 +7,8 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// maxReplayBytes is how much of a request body is kept for retries. It uses the memory budgeted for the response, which
-// has not started yet.
+// maxReplayBytes is how much of a request body is kept for retries. It equals the memory that is reserved for the
+// response, which is unused while a retry is still possible.
 const maxReplayBytes = message.BackendWindowSize
 
 // replayBuffer keeps the start of a streamed request body, so that a retry can send it again. Read it only through
@@ -19,10 +19,10 @@ type replayBuffer struct {
 	mu           sync.Mutex
 	stateChanged sync.Cond
 	buf          []byte
-	readErr      error // error or io.EOF that follows buf
-	// a call of readMore is running
+	readErr      error // returned after the bytes in buf; may be io.EOF
+	// readMore is running.
 	readingClient bool
-	isLastAttempt bool // there will be no further attempt
+	isLastAttempt bool
 }
 
 func newReplayBuffer(body message.Stream) *replayBuffer {
@@ -69,7 +69,7 @@ type replayReader struct {
 // and reads from the client directly.
 func (r *replayReader) Read(p []byte) (n int, err error) {
 	r.mu.Lock()
-	// Loop while this attempt has read the whole buffer, and the client has more to send.
+	// Get more data from the client if this attempt has consumed the whole buffer.
 	for !r.closed && r.offset == len(r.buf) && r.readErr == nil {
 		if r.readingClient {
 			r.stateChanged.Wait()
@@ -90,7 +90,7 @@ func (r *replayReader) Read(p []byte) (n int, err error) {
 		if r.Ready() {
 			r.readMore()
 		} else {
-			go r.readMore() // so that Close can interrupt this attempt without ending the client's upload
+			go r.readMore() // read in the background, so that Close can end this attempt without ending the upload
 		}
 		r.mu.Lock()
 	}
@@ -130,7 +130,7 @@ func (r *replayReader) freeBufferIfDone() {
 func (r *replayReader) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed { // another attempt may own the body by now
+	if r.closed { // a second Close must not close the body, which the next attempt may be reading
 		return nil
 	}
 

@@ -7,15 +7,15 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// Limits on the attempts at one backend. After maxAttemptsOnSharedConns, a request gets a new connection of its own, where no
-// limit on streams or requests can refuse it.
+// Limits on the attempts at one backend. After maxAttemptsOnSharedConns, a request gets a new connection of its own, so
+// that the backend's per-connection limits cannot refuse it again.
 const (
 	maxAttemptsOnSharedConns = 2
 	maxAttempts              = 4
 )
 
-// sendUntilProcessed sends a request over HTTP/2, and retries it for as long as the backend refuses it unprocessed, up
-// to maxAttempts times.
+// sendUntilProcessed sends a request over HTTP/2. If the backend refuses the request without processing it, as with
+// GOAWAY, sendUntilProcessed tries again, up to maxAttempts times in all.
 func (c *Client) sendUntilProcessed(ctx context.Context, req *message.Request, res *message.Response) error {
 	// A streamed body goes through a replay buffer, so that it can be sent again. An earlier attempt at another backend
 	// may already have created that buffer.

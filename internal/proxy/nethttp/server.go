@@ -25,7 +25,7 @@ type Server struct {
 	httpServer *graceful.Server
 	connQueue  chan net.Conn
 	rejections *message.RejectionCounter
-	requestWG  sync.WaitGroup // includes tunnels, which http.Server does not track
+	requestWG  sync.WaitGroup // counts requests and tunnels; http.Server does not track tunnels
 
 	mu      sync.Mutex
 	clients map[net.Conn]*clientConn
@@ -85,12 +85,12 @@ func NewServer(ctx context.Context, h message.Handler, readHeaderTimeout, ioTime
 	listening := make(chan struct{})
 	onAccept := sync.OnceFunc(func() { close(listening) })
 	go s.httpServer.Serve(&queueListener{queue: s.connQueue, onAccept: onAccept})
-	<-listening // otherwise Shutdown could run first, and the last connections would never be accepted
+	<-listening // wait for Serve to start; after an earlier Shutdown, it would not accept the queued connections
 	return s
 }
 
-// trackState is the ConnState hook of the http.Server. It resets the per-request flag of an idle connection, and
-// forgets a connection that was closed or hijacked.
+// trackState is the ConnState hook of the http.Server. It clears reachedHandler between requests, and forgets a
+// connection that was closed or hijacked.
 func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	if framed, ok := c.(*framingCheckConn); ok && state == http.StateIdle {
 		framed.reachedHandler.Store(false)
@@ -108,8 +108,7 @@ func (s *Server) trackState(c net.Conn, state http.ConnState) {
 	}
 }
 
-// AddConn takes over a connection. If http2 is set, c is a *tls.Conn that has negotiated HTTP/2, or a plaintext
-// connection.
+// AddConn takes over a client connection. With http2 and TLS, c must be the unwrapped *tls.Conn.
 func (s *Server) AddConn(c net.Conn, info *message.Conn, http2 bool) {
 	client := &clientConn{info: info}
 	if !http2 {

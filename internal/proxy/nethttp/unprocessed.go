@@ -16,8 +16,8 @@ import (
 // either the backend said so (RFC 9113, section 8.7), or the request was never sent.
 func isUnprocessed(err error) bool {
 	if reset, ok := errors.AsType[http2.StreamError](err); ok {
-		// The backend has refused the stream. A reset from the client, seen while reading its body, can have the same code
-		// but has no Cause.
+		// Only a REFUSED_STREAM from the backend has a Cause. The same code without one comes from the proxy's own client,
+		// through a failed read of the request body.
 		return reset.Code == http2.ErrCodeRefusedStream && reset.Cause != nil
 	}
 
@@ -30,8 +30,8 @@ func isUnprocessed(err error) bool {
 }
 
 // unprocessedErrors returns the errors that http.ClientConn uses for unprocessed requests. net/http does not export
-// them, and their text may change in any Go release, so each one is provoked once on an in-memory connection. If
-// net/http stops returning identical values, such requests fail, but none is sent twice.
+// them, and their text may change in any Go release, so each one is provoked once on an in-memory connection. If a Go
+// release breaks this trick, unprocessed requests fail instead of being retried, which is safe.
 var unprocessedErrors = sync.OnceValue(func() []error {
 	used, err := newFakeGoAwayConn()
 	if err != nil {
@@ -53,7 +53,7 @@ var unprocessedErrors = sync.OnceValue(func() []error {
 	return []error{excludedByGoAway, closedAfterUse, closedBeforeUse}
 })
 
-// fakeGoAwayConn is an in-memory connection whose server answers a request with a GOAWAY that excludes it.
+// fakeGoAwayConn is an in-memory HTTP/2 connection whose server refuses every request with a GOAWAY.
 type fakeGoAwayConn struct {
 	*http.ClientConn
 	server net.Conn
@@ -75,8 +75,8 @@ func (c fakeGoAwayConn) provokeError() error {
 		_ = frames.WriteGoAway(0, http2.ErrCodeNo, nil)
 	}
 
-	// Send the GOAWAY once the request is out. The hook runs under a lock that the client needs to acknowledge the
-	// settings, so it must not wait for goAway.
+	// Send the GOAWAY after the request's headers. Use a goroutine: goAway blocks until the client reads the frames, and
+	// the client needs a lock for that which is held during the hook.
 	ctx := httptrace.WithClientTrace(context.Background(), &httptrace.ClientTrace{WroteHeaders: func() { go goAway() }})
 
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://backend/", nil)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// writeWatchdog resets a stream whose write is blocked on flow control for too long. The connection's write timeout
-// does not cover this wait, and setting a deadline for each write would cost a message to the connection's goroutine.
-// Its methods may be called on nil.
+// writeWatchdog resets an HTTP/2 or HTTP/3 stream whose write is blocked on flow control for too long. The connection's
+// write timeout does not cover that wait, and setting a deadline for each write would be expensive. Its methods may be
+// called on nil.
 type writeWatchdog struct {
 	timeout       time.Duration
 	activeWriters *atomic.Int32 // streams of the same connection that are currently in a write
@@ -65,7 +65,7 @@ func (s *writeWatchdog) onTimeout() {
 	switch {
 	case !s.writing:
 		// The write finished just as the timer fired.
-	case others > 0 && !s.timeoutExtended: // streams take turns, and a slow client may have asked for many at once
+	case others > 0 && !s.timeoutExtended: // the streams share a slow client's bandwidth, so allow more time
 		s.timeoutExtended = true
 		s.timer.Reset(time.Duration(others) * s.timeout)
 	default:

@@ -108,7 +108,7 @@ func (g *seriesGroup[K]) seriesFor(key K, source *model.ObjectRef, exists func(m
 	s = g.bySource[key]
 	if s == nil {
 		s = new(series)
-		if source.Name == "" || exists(*source) { // a request can outlive its source
+		if source.Name == "" || exists(*source) {
 			g.bySource[key] = s
 		}
 	}

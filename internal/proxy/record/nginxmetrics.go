@@ -139,7 +139,7 @@ type ClassMetrics struct {
 
 	options        model.ControllerMetrics
 	sourceExists   func(model.ObjectRef) bool
-	requestsDesc   *prometheus.Desc // nil if the metric is excluded, as are the entries of histogramDescs
+	requestsDesc   *prometheus.Desc // this and each of histogramDescs is nil if excluded
 	histogramDescs [len(nginxHistograms)]*prometheus.Desc
 	bucketBounds   [len(nginxHistograms)][]float64
 
@@ -247,7 +247,7 @@ func (c *ClassMetrics) seriesForIngress(source model.ObjectRef) *ingressSeries {
 	ingress = c.ingresses[source.ObjectName]
 	if ingress == nil {
 		ingress = &ingressSeries{byLabels: map[labelSet]*requestCounts{}}
-		if source.Name == "" || c.sourceExists(source) { // a request can outlive its source
+		if source.Name == "" || c.sourceExists(source) {
 			c.ingresses[source.ObjectName] = ingress
 		}
 	}

@@ -17,7 +17,7 @@ import (
 
 // Limits apply to all bodies of a Store together. Sizes are in bytes, and a zero field selects its default.
 type Limits struct {
-	Memory      int64 // in addition to one block per body; default 32 MB
+	Memory      int64 // total, not counting each body's first block; default 32 MB
 	Disk        int64 // default 1 GB
 	MinFreeDisk int64 // space to leave free on the file system; default 512 MB
 	Files       int   // number of open files; default 1,024
@@ -100,8 +100,8 @@ func (s *Store) reportFull() {
 	})
 }
 
-// budget shares bytes or files among clients. No client may hold more than the amount that stays free. So one client
-// gets at most half, and there is always room for the next one.
+// budget shares a number of bytes or files among clients. A client may never hold more than remains free afterwards. So
+// the first client gets at most half, the second at most a quarter, and so on.
 type budget struct {
 	mu           sync.Mutex
 	free         int64

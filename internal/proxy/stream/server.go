@@ -58,7 +58,7 @@ type Server struct {
 	cancel       context.CancelFunc
 	wg           sync.WaitGroup
 	sessions     sessionTable
-	listenFailed wake.Signal // a port could not be opened
+	listenFailed wake.Signal // notified when a port could not be opened
 
 	mu      sync.Mutex // guards all below
 	streams []*route.Stream
@@ -66,8 +66,8 @@ type Server struct {
 	stopped bool
 }
 
-// portKey identifies the sockets of a port. It includes the class, so that a port that moves to another class gets new
-// sockets. Clients that were queued for the old class then never reach the new one.
+// portKey identifies the sockets of a port. It includes the IngressClass, so that a port that moves to another class
+// gets new sockets. Otherwise, clients still queued in the old sockets would reach the new class's backends.
 type portKey struct {
 	class, streamName string
 	targetPort        uint16
@@ -76,7 +76,7 @@ type portKey struct {
 type port struct {
 	portKey
 	stream      atomic.Pointer[route.Stream]
-	nextBackend atomic.Uint32 // counter for choosing the next backend
+	nextBackend atomic.Uint32 // round-robin counter
 	sockets     []io.Closer   // nil while the port could not be opened
 	problem     string
 }
@@ -270,7 +270,7 @@ func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
 
 	settings := &stream.Class.StreamSettings
 	start := time.Now()
-	// Each connection starts at the next backend. A MaxAttempts of 0 never matches below, so all backends are tried.
+	// Each connection starts at the next backend. If MaxAttempts is 0, all backends are tried.
 	first := p.nextBackend.Add(1)
 	err = errNoBackend
 	for attempt := range addrs {
@@ -294,7 +294,8 @@ func (s *Server) dialBackend(p *port, stream *route.Stream) (net.Conn, error) {
 }
 
 func (s *Server) logForwardError(p *port, client netip.AddrPort, err error) {
-	s.cfg.Log.Debug("ingress: stream not forwarded", "class", p.class, "port", p.streamName, "client", client, "error", err)
+	s.cfg.Log.Debug("ingress: stream not forwarded", "class", p.class, "port", p.streamName,
+		"client", client, "error", err)
 }
 
 // normalizeAddr unmaps an IPv4-mapped address and removes any IPv6 zone.

@@ -40,7 +40,7 @@ type udpSocket struct {
 type session struct {
 	client       netip.AddrPort
 	backend      *net.UDPConn
-	stream       *route.Stream // latest config known to contain the backend; used only by readLoop
+	stream       *route.Stream // config that last listed this backend; used only by readLoop
 	idleTimeout  time.Duration
 	lastActiveAt atomic.Pointer[time.Time]
 
@@ -90,8 +90,8 @@ func (u *udpSocket) readLoop() {
 	}
 }
 
-// forwardToBackend sends a client's datagram to its session's backend, creating the session if needed. As in nginx, a
-// session ends once the backend has sent the configured number of responses for each datagram.
+// forwardToBackend sends a client's datagram to its session's backend, creating the session if needed. As with nginx's
+// proxy_responses, each datagram adds to the expected responses, and the session ends once all have arrived.
 func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) error {
 	stream := u.port.stream.Load()
 	if !u.server.cfg.Admit(stream.Class, normalizeAddr(client).Addr(), nil) {
@@ -101,7 +101,7 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 	responses := stream.Class.StreamSettings.Responses
 	s := u.resumeSession(client, responses)
 	if s != nil && s.stream != stream {
-		// The config has changed. Without this check, a client that never pauses would stay with a removed backend.
+		// The config has changed. End the session if its backend was removed, or a busy client would use it forever.
 		backend := normalizeAddr(s.backend.RemoteAddr().(*net.UDPAddr).AddrPort())
 		addrs, _ := u.server.backendAddrs(stream)
 		if slices.Contains(addrs, backend) {
@@ -112,7 +112,6 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 		}
 	}
 
-	// The client has no session, or has just lost it, so connect to a backend.
 	if s == nil {
 		c, err := u.server.dialBackend(u.port, stream)
 		if err != nil {
@@ -128,7 +127,7 @@ func (u *udpSocket) forwardToBackend(client netip.AddrPort, datagram []byte) err
 		}
 
 		s.markActive()
-		// If no response is expected or the port has closed, the session is not kept, and serves only this datagram.
+		// Close the backend socket after this datagram if no response is expected, or if the port has been closed.
 		if responses == 0 || !u.addSession(s) {
 			defer c.Close()
 		}

@@ -150,6 +150,8 @@ func checkRevocations(chain []*x509.Certificate, crls []*x509.RevocationList, no
 		if failure := checkRevocation(cert, issuer, crls, now); failure != "" {
 			return failure
 		}
+		// Check each certificate against its issuer, the next one in the chain. The root is checked only if it is the whole
+		// chain, and then against itself.
 	}
 	return ""
 }

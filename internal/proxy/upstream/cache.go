@@ -19,8 +19,8 @@ const (
 	cacheIdleTTL = 30 * time.Minute // an entry expires if it is unused for this long, as in ingress-nginx
 )
 
-// CacheKey identifies the requests that share a cached response. Settings is compared by pointer, so a change of the
-// settings invalidates the responses that were cached under the old ones.
+// CacheKey identifies the requests that share a cached response. Settings is compared by pointer, so responses that
+// were cached before a change of the settings are not reused.
 type CacheKey struct {
 	Settings    *model.AuthCache
 	RequestHash [sha256.Size]byte

@@ -14,7 +14,7 @@ import (
 
 const (
 	defaultMaxAttempts    = 3
-	avoidAfterDialFailure = 5 * time.Second // how long a backend is avoided after a failed dial
+	avoidAfterDialFailure = 5 * time.Second // how long other backends are preferred
 )
 
 // ErrNoBackend is returned when a pool has no backend for a request.
@@ -26,7 +26,7 @@ type Call struct {
 	Preference
 	RetryPolicy
 	Downstream Downstream
-	Route      *model.ObjectRef // passed to Dialer.OnEject; may be nil
+	Route      *model.ObjectRef // the Ingress or route, for failure reports; may be nil
 	Endpoint   *Endpoint        // the endpoint of the latest attempt; nil before the first
 	Retries    int              // attempts after the first
 	Trace      *Trace           // records the attempts; may be nil
@@ -97,8 +97,8 @@ func (c *Call) maxAttempts() int {
 	return cmp.Or(c.MaxAttempts, defaultMaxAttempts)
 }
 
-// tryRemainingBackends is the retry loop of tryBackends. tried lists the endpoints that have already failed. It returns the
-// error of the last attempt, or ErrNoBackend if there was none.
+// tryRemainingBackends is the retry loop of tryBackends. tried lists the endpoints that have already failed. It returns
+// the error of the last attempt, or ErrNoBackend if there was none.
 func (c *Call) tryRemainingBackends(tried []*Endpoint, p *Pool, attempt func(*Endpoint) (retry bool, err error)) error {
 	if err := p.refreshExternalName(); err != nil {
 		return err
@@ -111,13 +111,13 @@ func (c *Call) tryRemainingBackends(tried []*Endpoint, p *Pool, attempt func(*En
 			e = c.chooseReachable(*p.endpoints.Load(), nil)
 		}
 
-		// A pool is closed if its route was edited after the request had matched it. It then has no endpoints, so
-		// continue in a temporary pool with the backends that it had last.
+		// An edit of the route may have closed the pool after this request matched it. A closed pool has no endpoints, so
+		// continue with a temporary pool that has its last backends.
 		finalPlan := p.planBeforeClose.Load()
 		if e == nil && finalPlan != nil && (len(tried) == 0 || c.Retry != nil) {
 			tempPool := p.copyWithPlan(finalPlan)
 			err = c.tryRemainingBackends(tried, tempPool, attempt)
-			tempPool.applyPlan(nil) // close it; a request in flight still finishes
+			tempPool.applyPlan(nil) // nil closes the pool; a request in flight still finishes
 			return err
 		}
 		if e == nil {

@@ -27,7 +27,7 @@ type trackedConn struct {
 // DialBackend connects to a backend of a Service. TCP connections are tracked in d.Conns until they are closed.
 func (d *Dialer) DialBackend(ctx context.Context, service model.ServiceName, to model.BackendKey) (net.Conn, error) {
 	conn, err := d.Dial(ctx, to.Protocol.String(), to.Backend.String())
-	// Only TCP connections are connlimit.Sockets.
+	// Only TCP connections implement connlimit.Socket, and only they are tracked.
 	socket, ok := conn.(connlimit.Socket)
 	if err != nil || !ok {
 		return conn, err

@@ -67,8 +67,8 @@ func (d *Dialer) newTransport(to destination, u model.Upstream) message.Transpor
 	}
 }
 
-// http2WithUpgradeFallback sends requests over HTTP/2, except for upgrades such as WebSockets, which need HTTP/1.1. Most
-// servers support both versions.
+// http2WithUpgradeFallback sends requests over HTTP/2, except for upgrades such as WebSockets, which need HTTP/1.1.
+// Most servers support both versions.
 type http2WithUpgradeFallback struct {
 	http2 message.Transport
 	http1 message.Transport
@@ -88,13 +88,12 @@ func (t http2WithUpgradeFallback) CloseIdle() {
 
 // newClient returns a client that speaks a single HTTP version to one backend. tlsConf is nil for plain text.
 func (d *Dialer) newClient(to destination, u model.Upstream, tlsConf *tls.Config) (client message.Transport) {
-	// dial passes the client that is returned below as the owner of its connections. At the connection limit, the budget
-	// asks owners to close idle ones.
+	// Register the returned client as the owner of each connection, so that the budget can ask it to close idle ones.
 	dial := func(ctx context.Context) (net.Conn, *wire.BackendConn, error) {
 		return d.dialHTTP(ctx, client, to, u, tlsConf)
 	}
 
-	// Close an idle connection shortly before its I/O timeout, which could otherwise expire as the next request is sent.
+	// Close idle connections shortly before the I/O timeout. Otherwise it could expire just as a new request is sent.
 	readTimeout, writeTimeout := d.ioTimeouts(u)
 	idleTimeout := min(maxIdleTimeout, min(readTimeout, writeTimeout)*11/12)
 
@@ -153,7 +152,7 @@ func (d *Dialer) dialStream(
 	sendSSLRequest := opts.Postgres && (!opts.TLSTerminated || u.Protocol.UsesTLS())
 	if err == nil && sendSSLRequest {
 		if err := d.requestPostgresTLS(ctx, conn, u); err != nil {
-			// This is not a DialError, because any client can cause it at a healthy backend.
+			// Do not return a DialError, which would mark a healthy backend as failing at any client's request.
 			raw.Close()
 			return nil, fmt.Errorf("%w: %w", errPostgresTLSRefused, err)
 		}

@@ -47,8 +47,8 @@ func (d *Dialer) lookupHost(ctx context.Context, host string) ([]netip.Addr, err
 		return []netip.Addr{a}, nil
 	}
 
-	// Make the name fully qualified. Otherwise, through the search domains, a Service "example" in a namespace "com" could
-	// answer for "example.com". A name without a dot cannot be hijacked like this.
+	// Add a trailing dot to disable the search domains. Otherwise a Service "example" in a namespace "com" could answer
+	// for "example.com". A name without a dot cannot be hijacked like this.
 	if strings.Contains(host, ".") && !strings.HasSuffix(host, ".") {
 		host += "."
 	}
@@ -63,7 +63,7 @@ func (d *Dialer) lookupHost(ctx context.Context, host string) ([]netip.Addr, err
 		go d.refreshLookup(strings.Clone(host), entry)
 	}
 
-	// Wait for that query only if the cached answer is unusable: missing, too old, or an outdated error.
+	// Wait for the refresh only if the cached answer is unusable: missing, too old, or an outdated error.
 	queryDone := entry.queryDone
 	if age >= dnsStaleTTL || (age >= dnsFreshTTL && entry.err != nil) {
 		cache.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 // Endpoint is one backend of a Pool, together with the connections to it.
 type Endpoint struct {
 	backendKey
-	ID         string // used in affinity cookies; equal on all nodes, and hides the address
+	ID         string // for affinity cookies; a hash of address and pod, so the same on all nodes
 	transport  message.Transport
 	inFlight   atomic.Int64 // number of requests in flight, plus retiredBit once retired
 	avoidUntil atomic.Int64 // other endpoints are preferred until this time, in Unix nanoseconds
@@ -32,7 +32,7 @@ func newEndpoint(key backendKey, t message.Transport) *Endpoint {
 	return &Endpoint{backendKey: key, ID: hex.EncodeToString(sum[:8]), transport: t}
 }
 
-// retiredBit is added to Endpoint.inFlight when the endpoint is retired. It is far above any real number of requests.
+// retiredBit is added to Endpoint.inFlight when the endpoint is retired, which means removed from its pool.
 const retiredBit = 1 << 62
 
 // beginRequest counts a request as in flight. It returns false if the endpoint is retired.
@@ -51,8 +51,9 @@ func (e *Endpoint) endRequest() {
 	}
 }
 
-// retire refuses new requests, and closes the connections once no request is in flight. Closing them earlier could lose
-// a response. If a response has no body, http.Transport marks its connection as idle before the caller has received it.
+// retire makes the endpoint refuse new requests, and closes its connections once no request is in flight. Closing idle
+// connections earlier could lose a response without a body: http.Transport marks its connection as idle before
+// delivering the response.
 func (e *Endpoint) retire() {
 	if e.inFlight.Add(retiredBit) == retiredBit {
 		e.transport.CloseIdle()

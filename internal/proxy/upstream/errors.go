@@ -24,8 +24,8 @@ type StatusError int
 func (e StatusError) Error() string { return fmt.Sprintf("the response has status %d", int(e)) }
 
 // DescribeFailure explains why an attempt failed. cause is one of a few fixed sentences, and detail is an optional
-// suffix for it. Neither quotes the response: the owner of a route can read the result, and could use it to spy on any
-// server.
+// suffix for it. Neither quotes the backend's response, because a route's owner can see the text, and could otherwise
+// read from any server that the proxy can reach.
 func DescribeFailure(err error) (cause, detail string) {
 	if isDialError(err) {
 		detail = fmt.Sprintf(" (%.300s)", err)

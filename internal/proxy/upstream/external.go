@@ -17,8 +17,8 @@ type externalName struct {
 	expiresAt time.Time
 }
 
-// refreshExternalName resolves the name of an ExternalName Service or a Server again if the last result has expired, and
-// updates the pool's endpoints. It does nothing for other pools.
+// refreshExternalName repeats the DNS lookup for the pool's endpoints if the last result has expired. It does nothing
+// unless the pool is for an ExternalName Service or a URL.
 func (p *Pool) refreshExternalName() error {
 	for {
 		current := p.externalName.Load()
@@ -34,7 +34,7 @@ func (p *Pool) refreshExternalName() error {
 
 		target := resolveTarget{ExternalAddr: current.ExternalAddr, Server: p.server}
 		keys, err := resolver.resolveBackends(p.dialer.BaseContext, target, model.TCP)
-		// Cache a success for a second. After a failure, next is already expired, so the next request resolves again.
+		// Cache a successful result for a second. Do not cache a failure.
 		next := &externalName{ExternalAddr: current.ExternalAddr}
 		if err == nil {
 			next.plan = weak.Make(plan)
@@ -51,8 +51,8 @@ func (p *Pool) refreshExternalName() error {
 	}
 }
 
-// setResolvedEndpoints replaces the pool's endpoints with the resolved addresses of name. It returns false and changes nothing
-// if the pool no longer uses that name.
+// setResolvedEndpoints replaces the pool's endpoints with the resolved addresses of name. It returns false and changes
+// nothing if the pool no longer uses that name.
 func (p *Pool) setResolvedEndpoints(name *externalName, keys []backendKey) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 // never be sent over a shared backend connection. Instead, the client gets a private copy of the Endpoint with its own
 // connections.
 
-// Downstream identifies the client of a request. With the zero value, a backend connection that was authenticated with
-// NTLM is never reused.
+// Downstream identifies the client of a request, so that its NTLM-authenticated backend connections can be found again.
+// With the zero value, such connections are not reused.
 type Downstream struct {
 	Request *message.Request // the client's original request
 	Addr    netip.Addr       // the client's address; behind a trusted proxy, the forwarded address
@@ -55,8 +55,8 @@ func (d Downstream) loginKey(p *Pool) loginKey {
 // ntlmLogin records the endpoint at which a user has authenticated.
 type ntlmLogin struct {
 	loginKey
-	poolEndpoint    *Endpoint // the endpoint in the pool
-	privateEndpoint *Endpoint // the user's copy of it, which holds the authenticated connections
+	poolEndpoint    *Endpoint
+	privateEndpoint *Endpoint // the user's own copy, which holds the authenticated connections
 }
 
 // maxLoginsPerConn limits the logins of one client connection. Beyond it the oldest login is evicted, and its user has
@@ -71,7 +71,7 @@ type ntlmLoginTable struct {
 
 // findLoginEndpoint returns the endpoint of p at which the client has authenticated, or nil if there is none.
 func (t *ntlmLoginTable) findLoginEndpoint(client Downstream, p *Pool) *Endpoint {
-	// beginRequest calls OnClose for each login, so a connection without that callback has none and needs no lock.
+	// Skip the lock in the usual case: a connection without an OnClose callback has no logins.
 	if client.Request == nil || !client.Request.Conn.HasOnClose() {
 		return nil
 	}
@@ -93,8 +93,8 @@ func (t *ntlmLoginTable) beginRequest(client Downstream, p *Pool, shared *Endpoi
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	// Tie the login to the client's connection. If there is none or it has closed, the copy serves only this request: it
-	// is retired at once, so its connections close when the request ends.
+	// Forget the login when the client's connection closes. Without an open client connection, use a temporary endpoint,
+	// whose connections close when this request ends.
 	if client.Request == nil || !client.Request.Conn.OnClose(t.forgetConn) {
 		singleUse := p.newEndpoint(shared.backendKey)
 		singleUse.beginRequest()
@@ -113,7 +113,7 @@ func (t *ntlmLoginTable) beginRequest(client Downstream, p *Pool, shared *Endpoi
 
 	// Evict this user's login at another endpoint, or else the oldest login if the list is full.
 	if index >= 0 || len(logins) == maxLoginsPerConn {
-		evict := max(index, 0)                    // index is -1 if the user has no login, and the oldest is at 0
+		evict := max(index, 0)                    // without a login index is -1, so evict the oldest
 		go logins[evict].privateEndpoint.retire() // closing a TLS connection may block
 		logins = slices.Delete(logins, evict, evict+1)
 	}
@@ -122,7 +122,11 @@ func (t *ntlmLoginTable) beginRequest(client Downstream, p *Pool, shared *Endpoi
 		t.byConn = map[*message.Conn][]ntlmLogin{}
 	}
 	private := p.newEndpoint(shared.backendKey)
-	t.byConn[client.Request.Conn] = append(logins, ntlmLogin{loginKey: key, poolEndpoint: shared, privateEndpoint: private})
+	t.byConn[client.Request.Conn] = append(logins, ntlmLogin{
+		loginKey:        key,
+		poolEndpoint:    shared,
+		privateEndpoint: private,
+	})
 	private.beginRequest()
 	return private
 }

@@ -29,8 +29,8 @@ func (ps Pools) Get(name table.PoolName) *Pool {
 	return p
 }
 
-// Next returns the pools for the next plan. It touches only the pools that changed, and updates them in place because
-// requests are still using them. Call closeGone once new requests use the result; it closes the removed pools.
+// Next returns the pools for the next plan. It updates changed pools in place, because requests are still using them.
+// Call closeRemoved once new requests use the result.
 func (ps Pools) Next(old, next *route.Plan) (_ Pools, closeRemoved func()) {
 	var removed []*Pool
 	next.PoolChanges(old, func(name table.PoolName, planned *route.Pool) {
@@ -71,7 +71,7 @@ type Pool struct {
 	dialer          *Dialer
 	server          Server // set only for pools from Resolver.ServerPool
 	endpoints       atomic.Pointer[[]*Endpoint]
-	planBeforeClose atomic.Pointer[route.Pool]   // the last plan of a closed pool; nil while it is open
+	planBeforeClose atomic.Pointer[route.Pool]   // nil while the pool is open
 	externalName    atomic.Pointer[externalName] // nil unless the endpoints come from a DNS name
 
 	mu      sync.Mutex // guards planned, and serializes writes to the fields above
@@ -130,14 +130,14 @@ func (p *Pool) applyPlan(planned *route.Pool) {
 		return
 	}
 
-	// Keep the last plan of a closed pool for the requests that have already matched its route.
+	// A nil plan closes the pool. Remember its backends for the requests that have already matched its route.
 	if planned == nil {
 		p.planBeforeClose.Store(p.planned)
 	}
 	p.planned = planned
 
 	if planned != nil && planned.External != (route.ExternalAddr{}) {
-		p.externalName.Store(&externalName{ExternalAddr: planned.External}) // the next request replaces the endpoints
+		p.externalName.Store(&externalName{ExternalAddr: planned.External}) // the next request resolves the name
 		return
 	}
 

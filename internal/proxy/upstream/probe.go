@@ -10,9 +10,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A canceled request does not prove that its backend is down: the backend's packets may be dropped, but the client's
-// deadline may also just be short. So the proxy probes such a backend by connecting to it with the full connect
-// timeout. Only a failed probe ejects a backend.
+// This file ejects backends that no longer accept connections. A canceled request does not prove that, because the
+// client's deadline may just be short. So the proxy then probes the backend with a TCP connection, and ejects it only
+// if the probe fails.
 
 // The values of Endpoint.health. Any response makes an endpoint healthy.
 const (
@@ -58,14 +58,14 @@ func (p *Pool) probeEndpoint(e *Endpoint, route *model.ObjectRef) {
 		return
 	}
 
-	// Do not blame the backend for a shutdown or a full budget, or if it has recovered or been removed in the meantime.
+	// Do not eject the backend if the probe failed for a local reason, or if the backend has since recovered or left.
 	isLocalFailure := d.BaseContext.Err() != nil || errors.Is(err, connlimit.ErrBudgetExhausted)
 	if isLocalFailure || !e.needsProbe() {
 		return
 	}
 
 	e.health.Store(healthEjected)
-	e.transport.CloseIdle() // once the backend is back, old connections would stall until their next retransmission
+	e.transport.CloseIdle() // these connections would stall on TCP retransmission even after the backend is back
 	if d.OnEject != nil {
 		d.OnEject(route, p, e.Addr, err)
 	}

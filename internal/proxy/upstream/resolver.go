@@ -38,17 +38,17 @@ var errNoAddress = errors.New("it has no address that an Ingress may use")
 // resolveBackends resolves a name to the backends that an Ingress may connect to. It is the only place where names
 // become addresses. Callers dial these addresses and never the name, so a later DNS answer cannot bypass the checks.
 //
-// Ingresses in other namespaces cannot influence the result: a name leads back to this proxy only if the target's own
-// namespace has that host, or if DNS returns the proxy's address.
+// An Ingress in another namespace cannot capture the traffic by claiming the name as its host. Only hosts in the
+// target's own namespace are considered.
 func (r *Resolver) resolveBackends(
 	ctx context.Context, target resolveTarget, protocol model.Protocol,
 ) ([]backendKey, error) {
 	plan := r.Plan()
-	useSearchDomains := target.URL == "" // only for the name of an ExternalName Service
+	useSearchDomains := target.URL == "" // true for an ExternalName Service, false for a URL
 	resolution := plan.Resolve(target.ExternalAddr, protocol, r.ClusterDomain, useSearchDomains)
 
-	// The name may be a host that this proxy serves: the host of the client's request, or one from an Ingress in the
-	// target's namespace. Then connect straight to the proxy's own listener, at localAddr.
+	// Connect straight to the proxy's own listener if the name is a host that it serves. That applies to the host of the
+	// client's request, and to the hosts of Ingresses in the target's namespace.
 	var localAddr netip.AddrPort
 	if target.Namespace != "" {
 		localAddr = r.LocalListenAddr(target.Class, target.Port)
@@ -59,8 +59,8 @@ func (r *Resolver) resolveBackends(
 		return []backendKey{{Addr: localAddr}}, nil
 	}
 	if target.IsRequestHost && !namespaceHasHost {
-		// The proxy is not listening, as during a shutdown. Do not fall back to DNS, which would let a client choose the
-		// server.
+		// The proxy's listener is closed, as during a shutdown. Do not fall back to DNS: the name comes from the client,
+		// which could then choose the server.
 		return nil, fmt.Errorf("connect to %s: %w", target.ExternalAddr, errNoAddress)
 	}
 
@@ -69,7 +69,7 @@ func (r *Resolver) resolveBackends(
 		return nil, err
 	}
 
-	// If an address belongs to the proxies, use the local listener instead. Skip minato's own internal ports.
+	// If the name resolves to the ingress proxy, connect to the local listener. Never connect to minato's internal ports.
 	var backends []backendKey
 	for _, addr := range addrs {
 		if localAddr.IsValid() && r.IsProxyAddr(target.Class, addr) {

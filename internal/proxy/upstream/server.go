@@ -9,8 +9,8 @@ import (
 // Server describes an upstream that is given by a URL instead of a Service, such as an external authentication server.
 type Server struct {
 	URL string // without a path, such as "https://example.com"
-	// Namespace and Class belong to the Ingress that refers to the server. If Namespace is empty, the URL is never
-	// short-circuited to this proxy's own listener.
+	// Namespace and Class are those of the Ingress that refers to the server. They are needed to recognize a URL that this
+	// proxy serves itself. If Namespace is empty, no such check is made.
 	Namespace, Class string
 	IsRequestHost    bool // the URL's host comes from the client's request
 	// VerifyTLS requires a valid certificate from servers outside the cluster. Servers inside it are exempt, because they

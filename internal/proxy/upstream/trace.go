@@ -20,7 +20,7 @@ type Trace struct {
 	Attempts []Attempt
 	Header   message.Header // a copy of the last response's header, if KeepHeader is set
 
-	// initial storage for Attempts, which saves an allocation
+	// attemptStorage backs Attempts in the usual case of one attempt, which saves an allocation.
 	attemptStorage [1]Attempt
 	connectedAt    atomic.Pointer[time.Time]
 }
@@ -67,15 +67,15 @@ func (t *Trace) recordAttempt(e *Endpoint, send func(*Endpoint) (bool, error)) (
 
 	attempt := Attempt{Addr: e.Addr, StartTime: time.Now(), HeaderDuration: NotReached, TotalDuration: NotReached}
 	if n := len(t.Attempts); n == 0 {
-		t.Attempts = t.attemptStorage[:0] // saves an allocation
+		t.Attempts = t.attemptStorage[:0]
 	} else if last := &t.Attempts[n-1]; last.TotalDuration == NotReached {
-		// The previous attempt got a response, which an error page now replaces.
+		// The previous attempt succeeded, so this one fetches an error page to replace its response.
 		last.TotalDuration = attempt.StartTime.Sub(last.StartTime)
 		last.Length = 0
 	}
 
 	retry, err = send(e)
-	// recordConnectTime has set connectedAt if this attempt opened a new connection. Clear it for the next attempt.
+	// connectedAt is set only if this attempt opened a new connection. Clear it for the next attempt.
 	connectedAt := t.connectedAt.Swap(nil)
 	if connectedAt != nil {
 		attempt.ConnectDuration = max(0, connectedAt.Sub(attempt.StartTime))
