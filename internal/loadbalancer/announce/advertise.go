@@ -30,9 +30,9 @@ func selectsAnyService(selectors model.Selectors, services []*model.Service) boo
 
 // l2Permission is the combined effect of an address's L2Advertisements on one node.
 type l2Permission struct {
-	granted    bool     // at least one advertisement selects the node
-	interfaces []string // the interfaces on which the node may announce; nil allows all
-	preference int      // the sum of the weights of all node preferences that match
+	isNodeSelected   bool     // at least one advertisement selects the node
+	interfaces       []string // the interfaces on which the node may announce; nil allows all
+	preferenceWeight int      // the sum of the weights of all node preferences that match
 }
 
 // permissionForNode merges the L2Advertisements that select the node.
@@ -44,12 +44,12 @@ func permissionForNode(node *model.Node, ads []model.L2Advertisement) l2Permissi
 			continue
 		}
 
-		perm.granted = true
+		perm.isNodeSelected = true
 		allInterfaces = allInterfaces || len(ad.Interfaces) == 0
 		perm.interfaces = append(perm.interfaces, ad.Interfaces...)
 		for _, preferred := range ad.Preferred {
 			if preferred.Nodes.Matches(node.Labels) {
-				perm.preference += preferred.Weight
+				perm.preferenceWeight += preferred.Weight
 			}
 		}
 	}

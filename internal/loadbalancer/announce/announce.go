@@ -267,7 +267,7 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 		a.Pool = pool.Name
 	}
 
-	a.Reason = r.checkOwnership(pool, services)
+	a.Reason = r.notManagedReason(pool, services)
 	if a.Reason != 0 {
 		return a
 	}
@@ -310,9 +310,9 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 	return a
 }
 
-// checkOwnership returns the reason why minato is not responsible for an address, or 0 if it is. pool is the pool that
+// notManagedReason returns the reason why minato is not responsible for an address, or 0 if it is. pool is the pool that
 // contains the address, and may be nil.
-func (r *planRound) checkOwnership(pool *model.Pool, services []*model.Service) Reason {
+func (r *planRound) notManagedReason(pool *model.Pool, services []*model.Service) Reason {
 	lb := r.LoadBalancing
 	if r.hasOtherLoadBalancer() && len(lb.TakenOverNodes) == 0 {
 		return OtherLoadBalancerActive

@@ -16,8 +16,8 @@ const (
 	NumBuckets = 256
 	// MaxNodesPerBucket is the maximum number of nodes that are tried for one connection.
 	MaxNodesPerBucket = 8
-	// maxFinalists limits the nodes that may receive a bucket's new connections to those with the highest scores.
-	maxFinalists = 3
+	// maxFirstNodeCandidates limits the nodes that may receive a bucket's new connections to those with the highest scores.
+	maxFirstNodeCandidates = 3
 )
 
 // BucketOrders returns, for each bucket, the indexes of the members in the order in which they are tried for a
@@ -45,7 +45,7 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 		orders[bucket] = order
 
 		for _, i := range order {
-			if members[i].Weight > 0 && len(finalists[bucket]) < maxFinalists {
+			if members[i].Weight > 0 && len(finalists[bucket]) < maxFirstNodeCandidates {
 				finalists[bucket] = append(finalists[bucket], i)
 			}
 		}

@@ -9,8 +9,8 @@ import (
 // cluster is a snapshot plus the cluster-wide facts that are needed to evaluate one node without scanning the others.
 type cluster struct {
 	*model.Snapshot
-	includedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
-	electionV2    bool // all agents support the second version of the election; see allSupportElectionV2
+	numNonExcludedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
+	useElectionV2       bool // all agents support the second version of the election; see allSupportElectionV2
 }
 
 // withChanges returns a copy of c that is updated to the given snapshot.
@@ -18,15 +18,15 @@ func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cl
 	c.Snapshot = snapshot
 	for _, change := range changes.NodeChanges {
 		if change.Old != nil && !change.Old.NoLoadBalancers {
-			c.includedNodes--
+			c.numNonExcludedNodes--
 		}
 		if change.New != nil && !change.New.NoLoadBalancers {
-			c.includedNodes++
+			c.numNonExcludedNodes++
 		}
 	}
 
 	if changes.Peers {
-		c.electionV2 = allSupportElectionV2(snapshot.Peers)
+		c.useElectionV2 = allSupportElectionV2(snapshot.Peers)
 	}
 	return c
 }
@@ -54,10 +54,10 @@ func allSupportElectionV2(peers []model.Peer) bool {
 type candidate struct {
 	*model.Node
 	unfitReason Reason // why the node should not announce any address; 0 if it is fit
-	// onlyExcluded is true if only the exclude-from-external-load-balancers label keeps the node from announcing.
-	onlyExcluded  bool
-	lanInterfaces *model.LANInterfaces // copied from the node's model.Peer
-	supportsDSR   bool                 // copied from the node's model.Peer
+	// unfitOnlyByLabel is true if only the exclude-from-external-load-balancers label keeps the node from announcing.
+	unfitOnlyByLabel bool
+	lanInterfaces    *model.LANInterfaces // copied from the node's model.Peer
+	supportsDSR      bool                 // copied from the node's model.Peer
 }
 
 // isRecoveringOrLeaving reports whether the node should announce only if no other node can. Such nodes are not ruled
@@ -88,9 +88,9 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 		result.unfitReason = NodeDead
 	case state == model.PeerPartitioned:
 		result.unfitReason = NodePartitioned
-	case node.NoLoadBalancers && c.includedNodes > 0:
+	case node.NoLoadBalancers && c.numNonExcludedNodes > 0:
 		result.unfitReason = ExcludedByLabel
-		result.onlyExcluded = hasHeartbeats || !c.LacksAgent(node.Name)
+		result.unfitOnlyByLabel = hasHeartbeats || !c.LacksAgent(node.Name)
 	case !hasHeartbeats && c.LacksAgent(node.Name):
 		// Heartbeats outweigh the API here: an agent whose pod is not ready yet still counts as alive, because agents that do
 		// not read the agents' Service expect it to announce.
@@ -114,7 +114,7 @@ const (
 	rankReadyDemoted
 	rankTerminating // the node's endpoints are serving, but terminating
 	rankTerminatingDemoted
-	rankSharesOnly // the node serves only ports that lead to other Services (Service.Shares), as every node does
-	rankSharesOnlyDemoted
+	rankDelegatedPortsOnly // the node serves only ports that lead to other Services (Service.Shares), as every node does
+	rankDelegatedPortsOnlyDemoted
 	numRanks
 )

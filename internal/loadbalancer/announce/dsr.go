@@ -138,13 +138,13 @@ type dsrCandidate struct {
 // dsrPriority orders the nodes that could receive new connections to a port. Only the nodes with the best priority
 // receive any.
 type dsrPriority struct {
-	rank           rank
-	unselected     bool   // no L2Advertisement selects the node
-	demotionReason Reason // why the rank is demoted, if it is
+	rank             rank
+	notSelectedForL2 bool   // no L2Advertisement selects the node
+	demotionReason   Reason // why the rank is demoted, if it is
 }
 
 func (p dsrPriority) compare(other dsrPriority) int {
-	return cmp.Or(cmp.Compare(p.rank, other.rank), model.CompareBool(p.unselected, other.unselected))
+	return cmp.Or(cmp.Compare(p.rank, other.rank), model.CompareBool(p.notSelectedForL2, other.notSelectedForL2))
 }
 
 // skipReason explains why a node with priority p receives no new connections. It returns 0 if p ties with best.
@@ -152,7 +152,7 @@ func (p dsrPriority) skipReason(best dsrPriority) Reason {
 	switch {
 	case p.compare(best) == 0:
 		return 0
-	case p.unselected && !best.unselected:
+	case p.notSelectedForL2 && !best.notSelectedForL2:
 		return NotSelectedForL2
 	case p.rank >= rankTerminating:
 		return OnlyTerminating
@@ -171,7 +171,7 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 	// Score the node as in the election. If a node without a pod may announce the address, a node that no L2Advertisement
 	// selects may receive connections too, at a lower priority.
 	s, reason := a.election.scoreNode(cand)
-	unselected := reason == NotSelectedForL2 && a.election.allowsEdgeAnnouncer()
+	unselected := reason == NotSelectedForL2 && a.election.allowsAnnouncerWithoutPod()
 	if unselected {
 		s, reason = a.election.scoreIgnoringSelectors(cand)
 	}
@@ -186,7 +186,7 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 	if usable.Fallback {
 		s.rank += rankTerminating
 	}
-	return dsrPriority{rank: s.rank, unselected: unselected, demotionReason: cand.unfitReason}, 0
+	return dsrPriority{rank: s.rank, notSelectedForL2: unselected, demotionReason: cand.unfitReason}, 0
 }
 
 // ConvergencePeriod is how long nodes may disagree about the members of a DSR port without resetting a connection.

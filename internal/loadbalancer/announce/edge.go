@@ -10,9 +10,9 @@ import (
 // only if none of the nodes that the L2Advertisements select has a pod, for example because they select the nodes at
 // the edge of a network.
 
-// allowsEdgeAnnouncer reports whether a node without a pod may announce the address. If so, nodes that no
+// allowsAnnouncerWithoutPod reports whether a node without a pod may announce the address. If so, nodes that no
 // L2Advertisement selects may receive its connections.
-func (e *election) allowsEdgeAnnouncer() bool { return e.electionV2 && e.usesDSR() }
+func (e *election) allowsAnnouncerWithoutPod() bool { return e.useElectionV2 && e.usesDSR() }
 
 // usesDSR reports whether any Service at the address requests direct server return.
 func (e *election) usesDSR() bool {
@@ -23,7 +23,7 @@ func (e *election) usesDSR() bool {
 func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 	isUnselected := func(name string) bool {
 		node := c.NodeByName(name)
-		return node != nil && !permissionForNode(node, e.advertisements).granted
+		return node != nil && !permissionForNode(node, e.advertisements).isNodeSelected
 	}
 	// A node without a pod is needed if no node has won, and the pods run on nodes that no L2Advertisement selects.
 	needsEdgeNode := e.winner.node == "" && e.usesDSR() && slices.ContainsFunc(e.endpointNodes, isUnselected)
@@ -31,7 +31,7 @@ func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 	switch {
 	case !needsEdgeNode:
 		return NoLocalEndpoint
-	case !e.electionV2:
+	case !e.useElectionV2:
 		return AgentsTooOld
 	case !cand.supportsDSR:
 		return NoDSRSupport
@@ -39,9 +39,9 @@ func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 	return NoLocalEndpoint
 }
 
-// bestEdgeNode returns the score of the best selected node that supports DSR. It returns the zero score if there is no
+// bestNodeWithoutPod returns the score of the best selected node that supports DSR. It returns the zero score if there is no
 // such node, or if no node could receive the connections.
-func (r *planRound) bestEdgeNode(e *election) score {
+func (r *planRound) bestNodeWithoutPod(e *election) score {
 	if !slices.ContainsFunc(r.allCandidates(), e.canReceiveDSR) {
 		return score{}
 	}

@@ -16,11 +16,11 @@ type election struct {
 	*eligibility
 	hashSuffix     string // appended to the node name before hashing
 	advertisements []model.L2Advertisement
-	electionV2     bool // see allSupportElectionV2
+	useElectionV2  bool // see allSupportElectionV2
 
-	shortlist    *shortlist // nil unless servedByAnyNode
-	winner       score      // zero if no node can announce the address
-	winnerIsEdge bool       // the winner has no endpoint; see edge.go
+	shortlist      *shortlist // nil unless servedByAnyNode
+	winner         score      // zero if no node can announce the address
+	winnerHasNoPod bool       // the winner has no endpoint; see edge.go
 }
 
 // score orders the nodes in the election for one address. The lowest score wins.
@@ -40,7 +40,7 @@ func (s score) compare(other score) int {
 		model.CompareBool(s.noCarrier, other.noCarrier),
 		cmp.Compare(s.serviceRanks, other.serviceRanks),
 		cmp.Compare(s.rank, other.rank),
-		cmp.Compare(other.preference, s.preference), // a higher preference is better
+		cmp.Compare(other.preferenceWeight, s.preferenceWeight), // a higher preference is better
 		bytes.Compare(s.hash[:], other.hash[:]),
 	)
 }
@@ -53,9 +53,9 @@ func (s score) beats(other score) bool { return other.node == "" || s.compare(ot
 func (e *election) scoreNode(cand candidate) (score, Reason) {
 	s := score{node: cand.Name, l2Permission: permissionForNode(cand.Node, e.advertisements)}
 	// A demoted node is not ruled out, but wins only if no fit node is as well suited.
-	demoted := cand.isRecoveringOrLeaving() || (cand.onlyExcluded && e.lastResort)
+	demoted := cand.isRecoveringOrLeaving() || (cand.unfitOnlyByLabel && e.mayUseExcludedNodes)
 	switch {
-	case !s.granted:
+	case !s.isNodeSelected:
 		return s, NotSelectedForL2
 	case cand.unfitReason != 0 && !demoted:
 		return s, cand.unfitReason
@@ -78,7 +78,7 @@ func (e *election) scoreNode(cand candidate) (score, Reason) {
 // node cannot serve the address.
 func (e *election) applyEndpointRank(s score, node *model.Node) (score, bool) {
 	endpointRank, canServe := e.rankNode(node)
-	if e.electionV2 {
+	if e.useElectionV2 {
 		s.serviceRanks = e.rankPerService(node, s.rank)
 	}
 	s.rank += endpointRank
@@ -95,10 +95,10 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 	}
 
 	// If the winner has no pod and only passes connections on, nodes need DSR support instead of an endpoint.
-	if e.winnerIsEdge && !cand.supportsDSR {
+	if e.winnerHasNoPod && !cand.supportsDSR {
 		return 0, NoDSRSupport, false
 	}
-	if !e.winnerIsEdge {
+	if !e.winnerHasNoPod {
 		s, eligible = e.applyEndpointRank(s, node)
 		if !eligible {
 			return 0, e.reasonForNodeWithoutPod(c, cand), false
@@ -111,9 +111,9 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 		return s.rank, NoCarrier, true
 	case s.rank == e.winner.rank && s.serviceRanks == e.winner.serviceRanks:
 		return s.rank, NotElected, true // only the preference or the hash differs
-	case s.rank >= rankSharesOnly && e.winner.rank < rankSharesOnly:
+	case s.rank >= rankDelegatedPortsOnly && e.winner.rank < rankDelegatedPortsOnly:
 		return s.rank, NoLocalEndpoint, true // the node serves only the ports that every node serves
-	case s.rank >= rankTerminating && s.rank < rankSharesOnly && s.rank != e.winner.rank:
+	case s.rank >= rankTerminating && s.rank < rankDelegatedPortsOnly && s.rank != e.winner.rank:
 		return s.rank, OnlyTerminating, true
 	case s.serviceRanks != e.winner.serviceRanks && (s.rank <= e.winner.rank || !e.servesOldestService(node)):
 		// The address is shared, and the winner has better endpoints of an older Service.
@@ -129,7 +129,7 @@ func (r *planRound) newElection(elig *eligibility, ads []model.L2Advertisement, 
 		eligibility:    elig,
 		hashSuffix:     "#" + elig.addr.String(),
 		advertisements: ads,
-		electionV2:     r.electionV2,
+		useElectionV2:  r.useElectionV2,
 	}
 
 	if e.servedByAnyNode {
@@ -170,7 +170,7 @@ func (r *planRound) updateElection(e *election) *election {
 	})
 
 	// If a node without a pod has won or could win, a change of any node may matter.
-	needsEdgeNode := e.winnerIsEdge || (e.winner.node == "" && e.allowsEdgeAnnouncer())
+	needsEdgeNode := e.winnerHasNoPod || (e.winner.node == "" && e.allowsAnnouncerWithoutPod())
 	if list == e.shortlist && !winnerMayChange && !needsEdgeNode {
 		return e
 	}
@@ -184,10 +184,10 @@ func (r *planRound) updateElection(e *election) *election {
 // electWinner sets the winner of a new election. It falls back to an edge node if no node with endpoints is eligible.
 func (r *planRound) electWinner(e *election) {
 	e.winner = r.bestNodeWithEndpoints(e)
-	e.winnerIsEdge = false
-	if e.winner.node == "" && e.allowsEdgeAnnouncer() {
-		e.winner = r.bestEdgeNode(e)
-		e.winnerIsEdge = e.winner.node != ""
+	e.winnerHasNoPod = false
+	if e.winner.node == "" && e.allowsAnnouncerWithoutPod() {
+		e.winner = r.bestNodeWithoutPod(e)
+		e.winnerHasNoPod = e.winner.node != ""
 	}
 }
 

@@ -14,14 +14,14 @@ type eligibility struct {
 	services        []*model.Service
 	servedByAnyNode bool     // a Service has traffic policy Cluster, or a port that leads to other Services (Shares)
 	endpointNodes   []string // the nodes with endpoints of the Services with traffic policy Local, sorted
-	// lastResort is true if nodes with the exclude-from-external-load-balancers label may announce the address when no
+	// mayUseExcludedNodes is true if nodes with the exclude-from-external-load-balancers label may announce the address when no
 	// other node can. All Services must allow that, and servedByAnyNode must be false.
-	lastResort       bool
-	decidingServices []*model.Service // nil unless the address is shared; see selectDecidingServices
+	mayUseExcludedNodes bool
+	precedenceServices  []*model.Service // nil unless the address is shared; see selectPrecedenceServices
 }
 
 func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
-	e := &eligibility{addr: addr, services: services, decidingServices: selectDecidingServices(addr, services)}
+	e := &eligibility{addr: addr, services: services, precedenceServices: selectPrecedenceServices(addr, services)}
 	for _, svc := range services {
 		if svc.ExternalTrafficPolicy != model.Local {
 			e.servedByAnyNode = true
@@ -40,7 +40,7 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 	e.endpointNodes = slices.Compact(e.endpointNodes)
 
 	forbidsLastResort := func(svc *model.Service) bool { return !svc.LoadBalancer.LastResort }
-	e.lastResort = !e.servedByAnyNode && !slices.ContainsFunc(services, forbidsLastResort)
+	e.mayUseExcludedNodes = !e.servedByAnyNode && !slices.ContainsFunc(services, forbidsLastResort)
 	return e
 }
 
@@ -55,7 +55,7 @@ func (e *eligibility) needsExcludedNodes(c cluster) bool {
 		nodeRank, canServe := e.rankNode(node)
 		return canServe && nodeRank == rankReady
 	}
-	return e.lastResort && !slices.ContainsFunc(e.endpointNodes, isIncludedAndReady)
+	return e.mayUseExcludedNodes && !slices.ContainsFunc(e.endpointNodes, isIncludedAndReady)
 }
 
 // hasLocalEndpoint reports whether the node runs a ready or serving endpoint of a Service with traffic policy Local.
@@ -99,7 +99,7 @@ func (e *eligibility) rankNodeForServices(node *model.Node, services []*model.Se
 	if hasTerminating {
 		return rankTerminating, true
 	}
-	return rankSharesOnly, hasShares
+	return rankDelegatedPortsOnly, hasShares
 }
 
 // frontendsAt iterates over the load balancer frontends that the Services have at addr.

@@ -28,7 +28,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	if round.replanAll || changes.LoadBalancing || (migrating && len(round.changedNodes) > 0) {
 		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
-			toPlan.addAddresses(svc, svc)
+			toPlan.markForReplanning(svc, svc)
 		}
 	} else {
 		p.collectChangedAddrs(toPlan, changes.Services)
@@ -40,7 +40,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 			next.announcements = next.announcements.Delete(addr)
 			continue
 		}
-		announcement := round.planAddress(addr, names.resolveSorted(s), p.Lookup(addr))
+		announcement := round.planAddress(addr, names.sortedServices(s), p.Lookup(addr))
 		next.announcements = next.announcements.Set(addr, announcement)
 	}
 	return next
@@ -61,8 +61,8 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 	// as soon as every node has it.
 	r.replanAll = previous.Snapshot == nil ||
 		previous.AgentsKnown() != snapshot.AgentsKnown() ||
-		(previous.includedNodes == 0) != (r.includedNodes == 0) ||
-		previous.electionV2 != r.electionV2
+		(previous.numNonExcludedNodes == 0) != (r.numNonExcludedNodes == 0) ||
+		previous.useElectionV2 != r.useElectionV2
 	if r.replanAll {
 		return r
 	}
@@ -124,7 +124,7 @@ func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, 
 
 		// Nodes that are excluded by label may advertise the address only if no other node has a ready endpoint. So a change
 		// of a node with an endpoint can change the routes of other nodes.
-		routesChanged := a.eligibility.lastResort && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
+		routesChanged := a.eligibility.mayUseExcludedNodes && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
 		if !lanChanged && !routesChanged {
 			continue
 		}
@@ -147,9 +147,9 @@ type servicesByAddr map[netip.Addr]serviceSet
 
 type serviceSet map[model.ServiceName]bool
 
-// addAddresses marks all load balancer addresses of version, an old or the current version of a Service, for
+// markForReplanning marks all load balancer addresses of version, an old or the current version of a Service, for
 // replanning. It lists the Service only under the addresses that current still has. Either argument may be nil.
-func (m servicesByAddr) addAddresses(version, current *model.Service) {
+func (m servicesByAddr) markForReplanning(version, current *model.Service) {
 	for _, addr := range loadBalancerAddrs(version) {
 		if m[addr] == nil {
 			m[addr] = serviceSet{}
@@ -165,8 +165,8 @@ func (m servicesByAddr) addAddresses(version, current *model.Service) {
 func (p *Plan) collectChangedAddrs(toPlan servicesByAddr, changes []model.ServiceChange) {
 	isChanged := map[model.ServiceName]bool{}
 	for _, change := range changes {
-		toPlan.addAddresses(change.Old, change.New)
-		toPlan.addAddresses(change.New, change.New)
+		toPlan.markForReplanning(change.Old, change.New)
+		toPlan.markForReplanning(change.New, change.New)
 		isChanged[change.Name] = true
 	}
 
@@ -184,8 +184,8 @@ func (p *Plan) collectChangedAddrs(toPlan servicesByAddr, changes []model.Servic
 	}
 }
 
-// resolveSorted looks up the Services in the snapshot and returns them sorted by name.
-func (s serviceSet) resolveSorted(snapshot *model.Snapshot) []*model.Service {
+// sortedServices looks up the Services in the snapshot and returns them sorted by name.
+func (s serviceSet) sortedServices(snapshot *model.Snapshot) []*model.Service {
 	var services []*model.Service
 	for _, name := range slices.SortedFunc(maps.Keys(s), model.ServiceName.Compare) {
 		services = append(services, snapshot.Service(name))

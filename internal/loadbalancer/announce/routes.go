@@ -157,7 +157,7 @@ func (c cluster) bgpUnfitReason(n *model.Node) Reason {
 		return OtherLoadBalancerActive
 	case n.NoNetwork:
 		return NetworkUnavailable
-	case n.NoLoadBalancers && c.includedNodes > 0:
+	case n.NoLoadBalancers && c.numNonExcludedNodes > 0:
 		return ExcludedByLabel
 	}
 	return 0
@@ -215,7 +215,7 @@ func (a *Announcement) SameAdvertisers(older *Announcement) bool {
 		return false
 	}
 	return a.cluster.LoadBalancing == older.cluster.LoadBalancing &&
-		(a.cluster.includedNodes > 0) == (older.cluster.includedNodes > 0) &&
+		(a.cluster.numNonExcludedNodes > 0) == (older.cluster.numNonExcludedNodes > 0) &&
 		slices.Equal(a.bgpAdvertisements, older.bgpAdvertisements) &&
 		slices.Equal(a.Services, older.Services)
 }

@@ -29,11 +29,11 @@ func localServicesByAge(services []*model.Service) []*model.Service {
 	return local
 }
 
-// selectDecidingServices returns the Services whose pods determine which node announces a shared address. The first is
+// selectPrecedenceServices returns the Services whose pods determine which node announces a shared address. The first is
 // the oldest Service with an endpoint, so that a new Service cannot take traffic away from it. The rest are the
 // Services with endpoints in that Service's namespace. Other namespaces have no say, because they could move the
 // address back and forth until connections are lost.
-func selectDecidingServices(addr netip.Addr, services []*model.Service) []*model.Service {
+func selectPrecedenceServices(addr netip.Addr, services []*model.Service) []*model.Service {
 	local := slices.DeleteFunc(localServicesByAge(services), func(svc *model.Service) bool {
 		_, hasEndpoint := frontendStatus(addr, []*model.Service{svc})
 		return !hasEndpoint
@@ -46,7 +46,7 @@ func selectDecidingServices(addr netip.Addr, services []*model.Service) []*model
 	return slices.DeleteFunc(local, func(svc *model.Service) bool { return svc.Name.Namespace != namespace })
 }
 
-// serviceRanks holds a node's rank for each Service that has a say in the election (see selectDecidingServices). It has
+// serviceRanks holds a node's rank for each Service that has a say in the election (see selectPrecedenceServices). It has
 // one byte per Service, so that it can be compared as a string; lower is better. It is empty for a fit node that has
 // ready endpoints of all these Services.
 type serviceRanks string
@@ -55,8 +55,8 @@ type serviceRanks string
 // of its endpoints.
 func (e *eligibility) rankPerService(node *model.Node, base rank) serviceRanks {
 	var ranks []byte
-	for i := range e.decidingServices {
-		endpointRank, _ := e.rankNodeForServices(node, e.decidingServices[i:i+1])
+	for i := range e.precedenceServices {
+		endpointRank, _ := e.rankNodeForServices(node, e.precedenceServices[i:i+1])
 		ranks = append(ranks, byte(base+endpointRank))
 	}
 
@@ -68,17 +68,17 @@ func (e *eligibility) rankPerService(node *model.Node, base rank) serviceRanks {
 // servesOldestService reports whether a node has an endpoint of the oldest deciding Service. It returns true if there
 // are no deciding Services.
 func (e *eligibility) servesOldestService(node *model.Node) bool {
-	if len(e.decidingServices) == 0 {
+	if len(e.precedenceServices) == 0 {
 		return true
 	}
-	_, canServe := e.rankNodeForServices(node, e.decidingServices[:1])
+	_, canServe := e.rankNodeForServices(node, e.precedenceServices[:1])
 	return canServe
 }
 
 // UnreachableFinding explains why a Service loses traffic although it has ready endpoints and its address is announced.
 // It returns the zero Finding if no traffic is lost.
 func (a *Announcement) UnreachableFinding(svc *model.Service) model.Finding {
-	if !a.mayLackPods(svc) {
+	if !a.announcerMayLackPods(svc) {
 		return model.Finding{}
 	}
 
@@ -94,8 +94,8 @@ func (a *Announcement) UnreachableFinding(svc *model.Service) model.Finding {
 				finding := model.AddressUnreachable.Findingf(
 					"port %d/%s loses the traffic that enters at %s, which "+
 						"advertises %s%s, and has no ready pod of this Service",
-					frontend.Addr.Port(), frontend.Protocol, advertiser.Node, a.Addr, a.olderServiceClause(svc))
-				return finding.Fixf("%s", ownAddrFix)
+					frontend.Addr.Port(), frontend.Protocol, advertiser.Node, a.Addr, a.describeOlderService(svc))
+				return finding.Fixf("%s", adviceUseOwnAddr)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func (a *Announcement) UnreachableFinding(svc *model.Service) model.Finding {
 // UnreachableOnLANFinding is like UnreachableFinding, but checks only one frontend and only the node that announces the
 // address on the LAN.
 func (a *Announcement) UnreachableOnLANFinding(svc *model.Service, frontend model.Frontend) model.Finding {
-	if a.Node == "" || !a.mayLackPods(svc) || !needsLocalPod(svc, frontend) {
+	if a.Node == "" || !a.announcerMayLackPods(svc) || !needsLocalPod(svc, frontend) {
 		return model.Finding{}
 	}
 	if a.nodeHasBackend(svc, frontend, a.Node) || a.isDeliveredByDSR(svc, frontend) {
@@ -115,14 +115,14 @@ func (a *Announcement) UnreachableOnLANFinding(svc *model.Service, frontend mode
 	finding := model.AddressUnreachable.Findingf(
 		"port %d/%s gets no traffic at %s, because %s announces that address%s, "+
 			"and has no ready pod of this Service",
-		frontend.Addr.Port(), frontend.Protocol, a.Addr, a.Node, a.olderServiceClause(svc))
+		frontend.Addr.Port(), frontend.Protocol, a.Addr, a.Node, a.describeOlderService(svc))
 	return finding.Fixf("%s", a.suggestFix(svc, frontend))
 }
 
-// mayLackPods reports whether a node without any pod of svc may announce the address, although svc has traffic policy
+// announcerMayLackPods reports whether a node without any pod of svc may announce the address, although svc has traffic policy
 // Local. This can happen if the address is shared, or if the announcer only passes connections on with DSR.
-func (a *Announcement) mayLackPods(svc *model.Service) bool {
-	announcedByEdge := a.election != nil && a.election.winnerIsEdge
+func (a *Announcement) announcerMayLackPods(svc *model.Service) bool {
+	announcedByEdge := a.election != nil && a.election.winnerHasNoPod
 	return a.eligibility != nil && svc.ExternalTrafficPolicy == model.Local && (len(a.Services) > 1 || announcedByEdge)
 }
 
@@ -132,29 +132,29 @@ func needsLocalPod(svc *model.Service, frontend model.Frontend) bool {
 	return !svc.HasShares(frontend.PortName) && model.Select(svc, frontend, nil, model.Outside).Verdict != model.Reject
 }
 
-// olderServiceClause returns a phrase for a finding that names the Service with precedence over svc, or "" if there is
+// describeOlderService returns a phrase for a finding that names the Service with precedence over svc, or "" if there is
 // none.
-func (a *Announcement) olderServiceClause(svc *model.Service) string {
-	deciding := a.eligibility.decidingServices
+func (a *Announcement) describeOlderService(svc *model.Service) string {
+	deciding := a.eligibility.precedenceServices
 	if len(deciding) == 0 || deciding[0].Name == svc.Name {
 		return ""
 	}
 	return " for the older Service " + deciding[0].Name.String()
 }
 
-const ownAddrFix = "give the Service an address of its own, or run its pods on the same nodes as those of the others"
+const adviceUseOwnAddr = "give the Service an address of its own, or run its pods on the same nodes as those of the others"
 
 // suggestFix returns advice for a frontend that receives no traffic because the announcing node has no pod for it.
 func (a *Announcement) suggestFix(svc *model.Service, frontend model.Frontend) string {
 	switch {
-	case a.election.winnerIsEdge && !svc.PortSupportsDSR(frontend):
+	case a.election.winnerHasNoPod && !svc.PortSupportsDSR(frontend):
 		return "run a pod on a node that the L2Advertisement selects; direct server return spreads only TCP"
 	case svc.PortSupportsDSR(frontend) && !svc.DSR:
-		return ownAddrFix + ", or annotate it with " + model.DSRAnnotation + "=true"
+		return adviceUseOwnAddr + ", or annotate it with " + model.DSRAnnotation + "=true"
 	case svc.PortSupportsDSR(frontend):
 		return "see `minato show announcements` for the nodes that take no part in direct server return"
 	}
-	return ownAddrFix
+	return adviceUseOwnAddr
 }
 
 // nodeHasBackend reports whether a node can forward external connections to a backend of the frontend.

@@ -13,17 +13,17 @@ import (
 // allocator tracks which addresses are in use. It must be rebuilt when the pools change, and when a node changes whose
 // addresses overlap a pool.
 type allocator struct {
-	config      *model.LoadBalancing
-	unavailable map[netip.Addr]string // addresses that no Service can get, each with a description of its user
+	config           *model.LoadBalancing
+	unavailableAddrs map[netip.Addr]string // addresses that no Service can get, each with a description of its user
 	// reservations lists the Services that have an address in their externalIPs, or in a status that minato does not own.
-	reservations map[netip.Addr][]*model.Service
-	podCIDRs     map[netip.Prefix]string   // pod CIDRs that overlap a pool, each with the name of its node
-	holders      map[netip.Addr][]*request // the Services that each address is assigned to
+	reservations  map[netip.Addr][]*model.Service
+	podCIDRs      map[netip.Prefix]string   // pod CIDRs that overlap a pool, each with the name of its node
+	holdersByAddr map[netip.Addr][]*request // the Services that each address is assigned to
 
 	requests          map[model.ServiceName]*request // every Service in reservations or holders
 	addrsBySharingKey map[string][]netip.Addr        // the assigned addresses that have a sharing key
 	assignedCounts    map[PoolFamily]int             // number of assigned addresses
-	searches          map[searchKey]*searchState
+	freeAddrSearches  map[searchKey]*searchState
 }
 
 // newAllocator returns an allocator without any Services. It marks the addresses of nodes, pods and other machines as
@@ -31,19 +31,19 @@ type allocator struct {
 func newAllocator(s *model.Snapshot) *allocator {
 	a := &allocator{
 		config:            s.LoadBalancing,
-		unavailable:       map[netip.Addr]string{},
+		unavailableAddrs:  map[netip.Addr]string{},
 		reservations:      map[netip.Addr][]*model.Service{},
 		podCIDRs:          map[netip.Prefix]string{},
-		holders:           map[netip.Addr][]*request{},
+		holdersByAddr:     map[netip.Addr][]*request{},
 		requests:          map[model.ServiceName]*request{},
 		addrsBySharingKey: map[string][]netip.Addr{},
 		assignedCounts:    map[PoolFamily]int{},
-		searches:          map[searchKey]*searchState{},
+		freeAddrSearches:  map[searchKey]*searchState{},
 	}
 
 	for node := range s.Nodes() {
 		for _, addr := range node.Addrs {
-			a.unavailable[addr] = "node " + node.Name
+			a.unavailableAddrs[addr] = "node " + node.Name
 		}
 		for _, cidr := range node.PodCIDRs {
 			if overlapsPool(a.config, cidr) {
@@ -52,12 +52,12 @@ func newAllocator(s *model.Snapshot) *allocator {
 		}
 	}
 
-	maps.Copy(a.unavailable, a.config.TakenAddrs)
+	maps.Copy(a.unavailableAddrs, a.config.TakenAddrs)
 	for _, network := range a.config.Networks {
 		if network.Addr().Is4() && network.Bits() < 31 { // a /31 or /32 has no network or broadcast address
 			addrs := model.RangeFromPrefix(network)
-			a.unavailable[addrs.First] = "the network " + network.String() + " itself"
-			a.unavailable[addrs.Last] = "broadcasts of the network " + network.String()
+			a.unavailableAddrs[addrs.First] = "the network " + network.String() + " itself"
+			a.unavailableAddrs[addrs.Last] = "broadcasts of the network " + network.String()
 		}
 	}
 	return a
@@ -106,7 +106,7 @@ func (a *allocator) addReservation(addr netip.Addr, svc *model.Service) {
 // checkReservations returns a problem if another Service lists addr in its externalIPs or in a foreign status, and the
 // zero Finding otherwise. Anybody can list any address, so this is ignored once the address is assigned.
 func (a *allocator) checkReservations(req *request, addr netip.Addr) model.Finding {
-	if len(a.holders[addr]) > 0 {
+	if len(a.holdersByAddr[addr]) > 0 {
 		return model.Finding{}
 	}
 
@@ -132,28 +132,28 @@ func (a *allocator) allocateAll(requests []*request) {
 		a.reserveExternalIPs(req.svc)
 	}
 
-	runPass(byAge, a.keepCurrent)
+	runAllocationPass(byAge, a.keepCurrentAddr)
 
 	// A Service with invalid settings keeps its addresses, but gets no new ones.
 	byAge = slices.DeleteFunc(byAge, func(req *request) bool { return req.svc.LoadBalancer.Problem != "" })
-	runPass(byAge, a.assignRequested)
-	runPass(byAge, a.assignFromPools)
+	runAllocationPass(byAge, a.assignRequested)
+	runAllocationPass(byAge, a.assignFromPools)
 }
 
-// runPass calls assign for every IP family of the requests that has no address yet.
-func runPass(requests []*request, assign func(*request, *familyRequest)) {
+// runAllocationPass calls assign for every IP family of the requests that has no address yet.
+func runAllocationPass(requests []*request, assign func(*request, *familyRequest)) {
 	for _, req := range requests {
 		for i := range req.families {
-			if family := &req.families[i]; !family.assigned.IsValid() {
+			if family := &req.families[i]; !family.assignedAddr.IsValid() {
 				assign(req, family)
 			}
 		}
 	}
 }
 
-// keepCurrent lets a Service keep the address in its status, or records why it must release it.
-func (a *allocator) keepCurrent(req *request, family *familyRequest) {
-	addr := family.current
+// keepCurrentAddr lets a Service keep the address in its status, or records why it must release it.
+func (a *allocator) keepCurrentAddr(req *request, family *familyRequest) {
+	addr := family.currentAddr
 	if !addr.IsValid() {
 		return
 	}
@@ -162,11 +162,11 @@ func (a *allocator) keepCurrent(req *request, family *familyRequest) {
 	pool := a.config.PoolByAddr(addr)
 	switch {
 	case a.config.Problem != "" && len(a.config.Pools) == 0:
-		family.assigned = addr // without a valid configuration, any address may be correct
-	case family.requested.IsValid() && family.requested != addr:
-		family.releaseReason = fmt.Sprintf("the Service now asks for %s instead of %s", family.requested, addr)
+		family.assignedAddr = addr // without a valid configuration, any address may be correct
+	case family.requestedAddr.IsValid() && family.requestedAddr != addr:
+		family.releaseReason = fmt.Sprintf("the Service now asks for %s instead of %s", family.requestedAddr, addr)
 	case pool == nil && a.config.Problem != "":
-		family.assigned = addr // its pool may be the one with the error
+		family.assignedAddr = addr // its pool may be the one with the error
 	case pool == nil:
 		family.releaseReason = fmt.Sprintf("%s is in no pool any more", addr)
 	case pool.RefusalReason(req.svc) != "":
@@ -183,7 +183,7 @@ func (a *allocator) keepCurrent(req *request, family *familyRequest) {
 
 // assignRequested assigns the address that a Service explicitly requests, or records why that is impossible.
 func (a *allocator) assignRequested(req *request, family *familyRequest) {
-	addr := family.requested
+	addr := family.requestedAddr
 	if !addr.IsValid() {
 		return
 	}
@@ -216,7 +216,7 @@ func (a *allocator) assignRequested(req *request, family *familyRequest) {
 // else the first pool with a free address. A Service with a sharing key gets an address that it can share, if there is
 // one.
 func (a *allocator) assignFromPools(req *request, family *familyRequest) {
-	if family.requested.IsValid() {
+	if family.requestedAddr.IsValid() {
 		return
 	}
 
@@ -275,12 +275,12 @@ func (a *allocator) findSharedAddr(req *request, ipv6 bool) (lowest netip.Addr, 
 
 // assignAddr assigns addr to one IP family of a Service, and marks it as in use.
 func (a *allocator) assignAddr(req *request, family *familyRequest, addr netip.Addr, pool *model.Pool) {
-	family.assigned = addr
+	family.assignedAddr = addr
 	family.pool = pool.Name
 	family.problem = model.Finding{}
 
-	a.holders[addr] = append(a.holders[addr], req)
-	if len(a.holders[addr]) > 1 {
+	a.holdersByAddr[addr] = append(a.holdersByAddr[addr], req)
+	if len(a.holdersByAddr[addr]) > 1 {
 		return // a shared address is counted once
 	}
 
@@ -294,7 +294,7 @@ const adviceChooseAnother = "choose another address"
 
 // checkAssignable returns a problem if addr cannot be assigned to any Service, and the zero Finding otherwise.
 func (a *allocator) checkAssignable(addr netip.Addr, pool *model.Pool) model.Finding {
-	if user := a.unavailable[addr]; user != "" {
+	if user := a.unavailableAddrs[addr]; user != "" {
 		return allocationProblemf("%q is used by %s", addr, user).Fixf(adviceChooseAnother)
 	}
 	if pool.AvoidBuggyIPs && isBuggyIP(addr) {
@@ -343,7 +343,7 @@ func (a *allocator) checkConflicts(req *request, addr netip.Addr, pool *model.Po
 	if problem := a.checkAssignable(addr, pool); problem.Text != "" {
 		return problem
 	}
-	for _, holder := range a.holders[addr] {
+	for _, holder := range a.holdersByAddr[addr] {
 		if problem := checkSharing(req.svc, holder.svc, addr); problem.Text != "" {
 			return problem
 		}

@@ -14,9 +14,9 @@ type ServiceSet = map[model.ServiceName]bool
 // that changed, those that share an address with them, and those that are still pending. The zero value is ready to
 // use.
 type IncrementalAllocator struct {
-	lastSnapshot *model.Snapshot
-	allocator    *allocator
-	pending      ServiceSet // Services whose decision may change even if the Service does not
+	lastSnapshot      *model.Snapshot
+	allocator         *allocator
+	servicesToRevisit ServiceSet // Services whose decision may change even if the Service does not
 }
 
 // Next returns a Plan for s, or nil if no address may be assigned or released. The Plan lists only the decisions that
@@ -34,12 +34,12 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 
 	// Decide which Services to revisit. Those that were just edited or written are revisited in the next call too.
 	dirty := ia.syncAllocator(last, s)
-	ia.pending = ServiceSet{}
-	maps.Copy(ia.pending, edited)
+	ia.servicesToRevisit = ServiceSet{}
+	maps.Copy(ia.servicesToRevisit, edited)
 	for name := range recent {
-		ia.pending[name] = true
+		ia.servicesToRevisit[name] = true
 	}
-	maps.Copy(dirty, ia.pending)
+	maps.Copy(dirty, ia.servicesToRevisit)
 	maps.Copy(dirty, include)
 
 	plan := &Plan{
@@ -57,7 +57,7 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 	// Revisit a Service until its status is written and its problem is solved.
 	for _, d := range plan.Decisions {
 		if d.Changed() || d.Problem.Text != "" {
-			ia.pending[d.Service] = true
+			ia.servicesToRevisit[d.Service] = true
 		}
 	}
 
@@ -79,14 +79,14 @@ func (ia *IncrementalAllocator) syncAllocator(last, s *model.Snapshot) ServiceSe
 		ia.allocator = newAllocator(s)
 		dirty := ServiceSet{}
 		for svc := range s.Services() {
-			if !isIrrelevant(svc) {
+			if !isIrrelevantToAllocation(svc) {
 				dirty[svc.Name] = true
 			}
 		}
 		return dirty
 	}
 
-	dirty := ia.pending
+	dirty := ia.servicesToRevisit
 	for _, change := range changes.Services {
 		if !SameAllocationInputs(change.Old, change.New) {
 			dirty[change.Name] = true
@@ -117,7 +117,7 @@ func (ia *IncrementalAllocator) releaseServices(
 
 		// Also release the Services that share an address with this one, because their ages decide which of them keep it.
 		for _, addr := range recent.statusAddrs(svc) {
-			for _, holder := range ia.allocator.holders[addr] {
+			for _, holder := range ia.allocator.holdersByAddr[addr] {
 				if !dirty[holder.svc.Name] {
 					dirty[holder.svc.Name] = true
 					queue = append(queue, holder.svc.Name)
@@ -146,7 +146,7 @@ func (ia *IncrementalAllocator) decideServices(
 			decisions = append(decisions, foreignStatusDecision(svc))
 		default:
 			req = newRequest(svc, recent.statusAddrs(svc))
-			req.edited = edited[svc.Name]
+			req.wasJustEdited = edited[svc.Name]
 			requests = append(requests, req)
 		}
 		a.requests[svc.Name] = req
@@ -156,7 +156,7 @@ func (ia *IncrementalAllocator) decideServices(
 	for _, req := range requests {
 		decisions = append(decisions, req.toDecision())
 		if req.isWaitingForAddr(a.config) {
-			ia.pending[req.svc.Name] = true
+			ia.servicesToRevisit[req.svc.Name] = true
 		}
 	}
 	return decisions

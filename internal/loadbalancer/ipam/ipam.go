@@ -111,7 +111,7 @@ func decideWithoutPools(config *model.LoadBalancing, services []*model.Service, 
 // SameAllocationInputs reports whether Allocate would make the same decisions for two versions of a Service. It ignores
 // their endpoints. Either version may be nil.
 func SameAllocationInputs(a, b *model.Service) bool {
-	if isIrrelevant(a) && isIrrelevant(b) {
+	if isIrrelevantToAllocation(a) && isIrrelevantToAllocation(b) {
 		return true
 	}
 	if a == nil || b == nil {
@@ -137,13 +137,13 @@ func SharingChanged(old, updated *model.Service) bool {
 	}
 	return !slices.Equal(old.Ports, updated.Ports) ||
 		old.LoadBalancer.SharingKey != updated.LoadBalancer.SharingKey ||
-		backendKey(old) != backendKey(updated) ||
+		announcingNodesKey(old) != announcingNodesKey(updated) ||
 		old.DSR != updated.DSR
 }
 
-// isIrrelevant reports whether a Service, which may be nil, neither needs an address nor uses one that may be in a
+// isIrrelevantToAllocation reports whether a Service, which may be nil, neither needs an address nor uses one that may be in a
 // pool.
-func isIrrelevant(svc *model.Service) bool {
+func isIrrelevantToAllocation(svc *model.Service) bool {
 	if svc == nil {
 		return true
 	}
@@ -154,5 +154,5 @@ func isIrrelevant(svc *model.Service) bool {
 
 // compareRequests orders requests by the age of their Services, oldest first. Services that were just edited come last.
 func compareRequests(a, b *request) int {
-	return cmp.Or(model.CompareBool(a.edited, b.edited), a.svc.CompareAge(b.svc))
+	return cmp.Or(model.CompareBool(a.wasJustEdited, b.wasJustEdited), a.svc.CompareAge(b.svc))
 }

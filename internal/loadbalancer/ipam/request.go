@@ -11,18 +11,18 @@ import (
 
 // request holds the allocation state of one Service.
 type request struct {
-	svc         *model.Service
-	statusAddrs []netip.Addr
-	edited      bool // the Service loses any sharing conflict; see IncrementalAllocator.Next
-	families    []familyRequest
+	svc           *model.Service
+	statusAddrs   []netip.Addr
+	wasJustEdited bool // the Service loses any sharing conflict; see IncrementalAllocator.Next
+	families      []familyRequest
 }
 
 // familyRequest holds the allocation state of one IP family of a Service.
 type familyRequest struct {
 	ipv6          bool
-	requested     netip.Addr // invalid if any address will do
-	current       netip.Addr // the address in the status; invalid if there is none
-	assigned      netip.Addr // invalid until an address is assigned
+	requestedAddr netip.Addr // invalid if any address will do
+	currentAddr   netip.Addr // the address in the status; invalid if there is none
+	assignedAddr  netip.Addr // invalid until an address is assigned
 	pool          string
 	releaseReason string        // why the Service cannot keep current
 	problem       model.Finding // why no address is assigned
@@ -35,10 +35,10 @@ func newRequest(svc *model.Service, statusAddrs []netip.Addr) *request {
 		family := familyRequest{ipv6: clusterIP.Is6()}
 		inFamily := func(addr netip.Addr) bool { return addr.Is6() == family.ipv6 }
 		if i := slices.IndexFunc(svc.LoadBalancer.Addrs, inFamily); i >= 0 {
-			family.requested = svc.LoadBalancer.Addrs[i]
+			family.requestedAddr = svc.LoadBalancer.Addrs[i]
 		}
 		if i := slices.IndexFunc(statusAddrs, inFamily); i >= 0 {
-			family.current = statusAddrs[i]
+			family.currentAddr = statusAddrs[i]
 		}
 		req.families = append(req.families, family)
 	}
@@ -50,12 +50,12 @@ func (r *request) toDecision() Decision {
 	d := Decision{Service: r.svc.Name, PreviousAddrs: r.statusAddrs}
 	var releaseReasons []string
 	for _, family := range r.families {
-		if family.assigned.IsValid() {
-			d.Addrs = append(d.Addrs, family.assigned)
+		if family.assignedAddr.IsValid() {
+			d.Addrs = append(d.Addrs, family.assignedAddr)
 			d.Pool = cmp.Or(d.Pool, family.pool)
 		}
 		// A Service may get its old address back in a later pass, and has then released nothing.
-		if family.releaseReason != "" && family.assigned != family.current {
+		if family.releaseReason != "" && family.assignedAddr != family.currentAddr {
 			releaseReasons = append(releaseReasons, family.releaseReason)
 		}
 	}
@@ -97,7 +97,7 @@ func (r *request) joinFamilyProblems() model.Finding {
 // isWaitingForAddr reports whether the Service lacks an address that it would get as soon as one became free.
 func (r *request) isWaitingForAddr(config *model.LoadBalancing) bool {
 	for _, family := range r.families {
-		if family.assigned.IsValid() {
+		if family.assignedAddr.IsValid() {
 			continue
 		}
 		for i := range config.Pools {

@@ -17,8 +17,8 @@ type searchKey struct {
 // searchState is the progress of a search. It is kept between allocations, so that a range is scanned only once,
 // however many Services come and go.
 type searchState struct {
-	next     netip.Addr   // where the scan resumes; invalid once it has passed the end of the address space
-	released []netip.Addr // addresses that were released after the scan passed them, in search order
+	nextAddr      netip.Addr   // where the scan resumes; invalid once it has passed the end of the address space
+	releasedAddrs []netip.Addr // addresses that were released after the scan passed them, in search order
 }
 
 // compareAddrs orders two addresses in the direction of the search.
@@ -56,41 +56,41 @@ func (a *allocator) searchRange(key searchKey) (netip.Addr, bool) {
 		step = netip.Addr.Prev
 	}
 
-	state := a.searches[key]
+	state := a.freeAddrSearches[key]
 	if state == nil {
-		state = &searchState{next: start}
-		a.searches[key] = state
+		state = &searchState{nextAddr: start}
+		a.freeAddrSearches[key] = state
 	}
 
 	// A returned address is not consumed here. The next search skips it if it has been assigned by then.
-	for len(state.released) > 0 {
-		if addr := state.released[0]; a.isFree(addr, key.pool) {
+	for len(state.releasedAddrs) > 0 {
+		if addr := state.releasedAddrs[0]; a.isFree(addr, key.pool) {
 			return addr, true
 		}
-		state.released = state.released[1:]
+		state.releasedAddrs = state.releasedAddrs[1:]
 	}
 
-	for state.next.IsValid() && key.addrRange.Contains(state.next) {
-		if a.isFree(state.next, key.pool) {
-			return state.next, true
+	for state.nextAddr.IsValid() && key.addrRange.Contains(state.nextAddr) {
+		if a.isFree(state.nextAddr, key.pool) {
+			return state.nextAddr, true
 		}
 
 		// Skip a pod CIDR in one step, because it may have 2^64 addresses.
-		if cidr, ok := a.findPodCIDR(state.next); ok {
+		if cidr, ok := a.findPodCIDR(state.nextAddr); ok {
 			pods := model.RangeFromPrefix(cidr)
-			state.next = pods.Last
+			state.nextAddr = pods.Last
 			if key.reverse {
-				state.next = pods.First
+				state.nextAddr = pods.First
 			}
 		}
-		state.next = step(state.next)
+		state.nextAddr = step(state.nextAddr)
 	}
 	return netip.Addr{}, false
 }
 
 // isFree reports whether addr is unused, and may be assigned to a Service that did not request it.
 func (a *allocator) isFree(addr netip.Addr, pool *model.Pool) bool {
-	if len(a.holders[addr]) > 0 || len(a.reservations[addr]) > 0 {
+	if len(a.holdersByAddr[addr]) > 0 || len(a.reservations[addr]) > 0 {
 		return false
 	}
 	return a.checkAssignable(addr, pool).Text == "" && !a.requiresExplicitRequest(addr, pool)
@@ -98,13 +98,13 @@ func (a *allocator) isFree(addr netip.Addr, pool *model.Pool) bool {
 
 // markReleased makes addr available again to the searches that have already passed it.
 func (a *allocator) markReleased(addr netip.Addr) {
-	for key, state := range a.searches {
-		passed := !state.next.IsValid() || key.compareAddrs(addr, state.next) < 0
+	for key, state := range a.freeAddrSearches {
+		passed := !state.nextAddr.IsValid() || key.compareAddrs(addr, state.nextAddr) < 0
 		if !passed || !key.addrRange.Contains(addr) {
 			continue
 		}
-		if i, found := slices.BinarySearchFunc(state.released, addr, key.compareAddrs); !found {
-			state.released = slices.Insert(state.released, i, addr)
+		if i, found := slices.BinarySearchFunc(state.releasedAddrs, addr, key.compareAddrs); !found {
+			state.releasedAddrs = slices.Insert(state.releasedAddrs, i, addr)
 		}
 	}
 }
@@ -119,8 +119,8 @@ func (a *allocator) releaseService(name model.ServiceName) {
 
 	// An address becomes free when the last Service that shares it is released.
 	for _, family := range req.families {
-		addr := family.assigned
-		wasLastHolder := removeFromList(a.holders, addr, req)
+		addr := family.assignedAddr
+		wasLastHolder := removeFromList(a.holdersByAddr, addr, req)
 		if wasLastHolder {
 			a.markReleased(addr)
 			a.assignedCounts[PoolFamily{Object: a.config.PoolByAddr(addr).Object, IPv6: family.ipv6}]--

@@ -29,7 +29,7 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 	}
 
 	// Services that can be announced from the same nodes may share. Otherwise both need direct server return.
-	if backendKey(svc) == backendKey(other) {
+	if announcingNodesKey(svc) == announcingNodesKey(other) {
 		return model.Finding{}
 	}
 	if !svc.DSR || !other.DSR {
@@ -51,8 +51,8 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 	return model.Finding{}
 }
 
-// backendKey returns a string that is equal for Services that can be announced from the same nodes.
-func backendKey(svc *model.Service) string {
+// announcingNodesKey returns a string that is equal for Services that can be announced from the same nodes.
+func announcingNodesKey(svc *model.Service) string {
 	if svc.ExternalTrafficPolicy == model.Local {
 		return "Local " + svc.Selector
 	}
@@ -71,7 +71,7 @@ func (a *allocator) holderInOtherNamespace(svc *model.Service, addr netip.Addr) 
 	if svc.ExternalTrafficPolicy != model.Local {
 		return nil
 	}
-	for _, holder := range a.holders[addr] {
+	for _, holder := range a.holdersByAddr[addr] {
 		if holder.svc.Name.Namespace != svc.Name.Namespace {
 			return holder.svc
 		}

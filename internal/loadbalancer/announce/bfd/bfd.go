@@ -89,7 +89,7 @@ func (s *Session) run() {
 
 	sendPeriodic := func() {
 		if machine.shouldTransmit() {
-			s.sendPacket(machine.nextPacket(regularPacket))
+			s.sendPacket(machine.nextPacket(withoutFinalBit))
 		}
 		jitterPercent := time.Duration(75 + rand.N(16)) // RFC 5880, 6.8.7
 		transmitTimer.Reset(machine.transmitInterval() * jitterPercent / 100)
@@ -118,7 +118,7 @@ func (s *Session) run() {
 			detectTimer.Reset(machine.detectionTime())
 			// The Poll bit asks for an immediate reply.
 			if p.Poll {
-				s.sendPacket(machine.nextPacket(finalPacket))
+				s.sendPacket(machine.nextPacket(withFinalBit))
 			}
 		}
 
@@ -140,7 +140,7 @@ func (s *Session) sendStopPackets(machine *stateMachine, mode StopMode) {
 		return
 	}
 	for range 3 { // a single packet may get lost
-		s.sendPacket(machine.nextPacket(regularPacket))
+		s.sendPacket(machine.nextPacket(withoutFinalBit))
 	}
 }
 

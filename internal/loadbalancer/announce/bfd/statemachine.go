@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// slowInterval is the shortest time between packets while a session is not up (RFC 5880, 6.8.3).
-	slowInterval = time.Second
+	// minIntervalWhileDown is the shortest time between packets while a session is not up (RFC 5880, 6.8.3).
+	minIntervalWhileDown = time.Second
 	// handoverInterval is the transmit interval that a session announces when it stops for a handover. The peer waits for
 	// several of these intervals before it declares a failure.
 	handoverInterval = 5 * time.Second
@@ -22,19 +22,19 @@ const (
 
 // Arguments for nextPacket.
 const (
-	regularPacket = false
-	finalPacket   = true // the reply to a packet with the Poll bit
+	withoutFinalBit = false
+	withFinalBit    = true // the reply to a packet with the Poll bit
 )
 
 // stateMachine holds the state variables of a BFD session (RFC 5880, 6.8). It performs no I/O.
 type stateMachine struct {
-	profile       model.BFDProfile
-	discriminator uint32
-	state         packet.StateType
-	diagnostic    packet.DiagnosticType
-	hasSent       bool             // at least one packet has been sent
-	polling       bool             // the peer has not confirmed the new interval yet
-	remote        packet.BFDHeader // the last packet received from the peer
+	profile          model.BFDProfile
+	discriminator    uint32
+	state            packet.StateType
+	diagnostic       packet.DiagnosticType
+	hasSentPacket    bool             // at least one packet has been sent
+	awaitingFinalBit bool             // the peer has not confirmed the new interval yet
+	lastPeerPacket   packet.BFDHeader // the last packet received from the peer
 }
 
 func newStateMachine(profile model.BFDProfile, discriminator uint32) *stateMachine {
@@ -43,7 +43,7 @@ func newStateMachine(profile model.BFDProfile, discriminator uint32) *stateMachi
 		discriminator: discriminator,
 		state:         packet.StateDown,
 		// 1 µs is the initial value (RFC 5880, 6.8.1); 0 would forbid sending.
-		remote: packet.BFDHeader{RequiredMinRxInterval: 1},
+		lastPeerPacket: packet.BFDHeader{RequiredMinRxInterval: 1},
 	}
 }
 
@@ -54,38 +54,38 @@ func (m *stateMachine) desiredInterval() time.Duration {
 	if m.state == packet.StateUp {
 		return m.profile.Transmit
 	}
-	return max(m.profile.Transmit, slowInterval)
+	return max(m.profile.Transmit, minIntervalWhileDown)
 }
 
 // transmitInterval returns the negotiated time between two periodic packets, before jitter is applied.
 func (m *stateMachine) transmitInterval() time.Duration {
-	return max(m.desiredInterval(), fromMicroseconds(m.remote.RequiredMinRxInterval))
+	return max(m.desiredInterval(), fromMicroseconds(m.lastPeerPacket.RequiredMinRxInterval))
 }
 
 // shouldTransmit reports whether periodic packets may be sent. The peer can turn them off, and a passive session must
 // wait for the peer's first packet.
 func (m *stateMachine) shouldTransmit() bool {
-	return m.remote.RequiredMinRxInterval != 0 && (!m.profile.Passive || m.remote.MyDiscriminator != 0)
+	return m.lastPeerPacket.RequiredMinRxInterval != 0 && (!m.profile.Passive || m.lastPeerPacket.MyDiscriminator != 0)
 }
 
 // detectionTime returns how long the session waits for a packet before it declares the peer down.
 func (m *stateMachine) detectionTime() time.Duration {
-	interval := max(m.profile.Receive, fromMicroseconds(m.remote.DesiredMinTxInterval))
-	return time.Duration(m.remote.DetectTimeMultiplier) * interval
+	interval := max(m.profile.Receive, fromMicroseconds(m.lastPeerPacket.DesiredMinTxInterval))
+	return time.Duration(m.lastPeerPacket.DetectTimeMultiplier) * interval
 }
 
 // nextPacket builds the next control packet, and records that the session has sent one. final sets the Final bit.
 func (m *stateMachine) nextPacket(final bool) packet.BFDHeader {
-	m.hasSent = true
+	m.hasSentPacket = true
 	return packet.BFDHeader{
 		Version:               1,
 		Diagnostic:            m.diagnostic,
 		State:                 m.state,
-		Poll:                  m.polling && !final,
+		Poll:                  m.awaitingFinalBit && !final,
 		Final:                 final,
 		DetectTimeMultiplier:  m.profile.Multiplier,
 		MyDiscriminator:       m.discriminator,
-		YourDiscriminator:     m.remote.MyDiscriminator,
+		YourDiscriminator:     m.lastPeerPacket.MyDiscriminator,
 		DesiredMinTxInterval:  uint32(m.desiredInterval().Microseconds()),
 		RequiredMinRxInterval: uint32(m.profile.Receive.Microseconds()),
 	}
@@ -94,7 +94,7 @@ func (m *stateMachine) nextPacket(final bool) packet.BFDHeader {
 // resumeSession adopts the BFD session of the previous process, if p shows that the peer still considers that session
 // up. This is only possible before this process has sent its first packet.
 func (m *stateMachine) resumeSession(p packet.BFDHeader) {
-	if !m.hasSent && p.State == packet.StateUp && p.YourDiscriminator != 0 {
+	if !m.hasSentPacket && p.State == packet.StateUp && p.YourDiscriminator != 0 {
 		m.discriminator = p.YourDiscriminator
 		m.state = packet.StateInit
 	}
@@ -105,13 +105,13 @@ func (m *stateMachine) resumeSession(p packet.BFDHeader) {
 func (m *stateMachine) prepareStop(mode StopMode) {
 	if mode == StopForHandover && m.state == packet.StateUp {
 		m.profile.Transmit = max(m.profile.Transmit, handoverInterval)
-		m.polling = true
+		m.awaitingFinalBit = true
 		return
 	}
 
 	m.state = packet.StateAdminDown
 	m.diagnostic = packet.DiagnosticAdministrativelyDown
-	m.polling = false
+	m.awaitingFinalBit = false
 }
 
 // acceptsPacket reports whether a packet is valid and belongs to this session.
@@ -128,8 +128,8 @@ func (m *stateMachine) acceptsPacket(p packet.BFDHeader) bool {
 // handlePacket updates the state for a packet from the peer. It returns an error if the session was up and has failed.
 func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
 	// The Final bit confirms that the peer has seen this side's new interval.
-	m.remote = p
-	m.polling = m.polling && !p.Final
+	m.lastPeerPacket = p
+	m.awaitingFinalBit = m.awaitingFinalBit && !p.Final
 
 	// These are the state transitions of RFC 5880, 6.8.6. p.State is the peer's state, and m.state is this side's.
 	switch {
@@ -148,7 +148,7 @@ func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
 		m.state = packet.StateUp
 		m.diagnostic = packet.DiagnosticNoDiagnostic
 		// The transmit interval may be shorter while the session is up, and the peer must confirm that change.
-		m.polling = true
+		m.awaitingFinalBit = true
 	}
 	return nil
 }
@@ -161,12 +161,12 @@ func (m *stateMachine) handleTimeout() (failure error) {
 	if m.state != packet.StateDown {
 		m.setDown(packet.DiagnosticControlDetectionTimeExpired)
 	}
-	m.remote = packet.BFDHeader{RequiredMinRxInterval: 1}
+	m.lastPeerPacket = packet.BFDHeader{RequiredMinRxInterval: 1}
 	return failure
 }
 
 func (m *stateMachine) setDown(diagnostic packet.DiagnosticType) {
 	m.state = packet.StateDown
 	m.diagnostic = diagnostic
-	m.polling = false
+	m.awaitingFinalBit = false
 }

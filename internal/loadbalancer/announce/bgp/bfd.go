@@ -27,7 +27,7 @@ type bfdMonitor struct {
 	activeConfig bfd.Config        // the configuration of the session that is running or being started
 	session      *bfd.Session
 	startedAt    time.Time
-	err          error // why the session could not be started
+	startErr     error // why the session could not be started
 }
 
 // setProfile changes the BFD profile. A nil profile disables BFD.
@@ -84,7 +84,7 @@ func (m *bfdMonitor) reconcileSession(stopMode bfd.StopMode) {
 	}
 	m.activeConfig = wanted
 	m.session = nil
-	m.err = nil
+	m.startErr = nil
 
 	if wanted.Remote.IsValid() {
 		m.startSession()
@@ -94,17 +94,17 @@ func (m *bfdMonitor) reconcileSession(stopMode bfd.StopMode) {
 // startSession starts the BFD session, and schedules a retry if that fails: the previous speaker's BFD daemon may hold
 // the port a little longer. The caller must hold m.mu.
 func (m *bfdMonitor) startSession() {
-	m.session, m.err = m.listeners.StartSession(m.activeConfig, m.onFailure)
-	if m.err == nil {
+	m.session, m.startErr = m.listeners.StartSession(m.activeConfig, m.onFailure)
+	if m.startErr == nil {
 		m.startedAt = time.Now()
 		return
 	}
 
-	startErr := m.err
+	errToRetry := m.startErr
 	time.AfterFunc(maxRetryDelay, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.err == startErr { // otherwise the configuration has changed in the meantime
+		if m.startErr == errToRetry { // otherwise the configuration has changed in the meantime
 			m.startSession()
 		}
 	})
@@ -129,8 +129,8 @@ func (m *bfdMonitor) describeProblem(bgpStatus status.BGPSession) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if m.err != nil {
-		return m.err.Error()
+	if m.startErr != nil {
+		return m.startErr.Error()
 	}
 	if !bgpStatus.Up || m.session == nil || m.session.IsUp() {
 		return ""

@@ -51,16 +51,16 @@ func (r stopReason) ceaseSubcode() uint8 {
 type connection struct {
 	*messageConn
 	*sessionParams
-	table    *peerTable
-	onUpdate func(numRoutes int, unsentErr error) // called each time routes have been sent
+	table        *peerTable
+	onRoutesSent func(numRoutes int, unsentErr error) // called each time routes have been sent
 	// wantedKeepalive returns the BGPPeer's current keepalive time. A change is signaled through table.updated.
 	wantedKeepalive func() time.Duration
 	pathUpdates     <-chan peerPath // delivers the path when its next hops change; may be nil
 
-	sent         map[netip.Prefix]bool // the prefixes that the peer currently has
-	unsent       map[netip.Prefix]bool // the prefixes that cannot be advertised to the peer
-	unsentErr    error                 // why they cannot
-	sentEndOfRIB bool
+	advertisedPrefixes map[netip.Prefix]bool // the prefixes that the peer currently has
+	unsendablePrefixes map[netip.Prefix]bool // the prefixes that cannot be advertised to the peer
+	unsendableErr      error                 // why they cannot
+	sentEndOfRIB       bool
 }
 
 // handshake exchanges OPEN and KEEPALIVE messages with the peer, and returns the negotiated parameters. restarted is
@@ -109,8 +109,8 @@ func handshake(conn *messageConn, settings *model.BGPSession, path peerPath, res
 // reason. isBFDUp reports whether the peer is monitoring this node with BFD.
 func (c *connection) serve(ctx context.Context, isBFDUp func() bool) error {
 	defer c.table.stopTracking()
-	c.sent = map[netip.Prefix]bool{}
-	c.unsent = map[netip.Prefix]bool{}
+	c.advertisedPrefixes = map[netip.Prefix]bool{}
+	c.unsendablePrefixes = map[netip.Prefix]bool{}
 
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -196,7 +196,7 @@ func (c *connection) drainAndClose(reason stopReason, receiverDone <-chan struct
 	}
 
 	err := c.sendRoutes(sendAllDraining)
-	if err == nil && len(c.sent) > 0 {
+	if err == nil && len(c.advertisedPrefixes) > 0 {
 		waitForPeer(drainPeriod)
 	}
 
@@ -250,10 +250,10 @@ func (c *connection) sendRoutes(mode sendMode) error {
 		return err
 	}
 
-	if len(c.unsent) == 0 {
-		c.unsentErr = nil
+	if len(c.unsendablePrefixes) == 0 {
+		c.unsendableErr = nil
 	}
-	c.onUpdate(len(c.sent), c.unsentErr)
+	c.onRoutesSent(len(c.advertisedPrefixes), c.unsendableErr)
 	return nil
 }
 
@@ -268,8 +268,8 @@ type routeGroup struct {
 func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode sendMode) ([]*packet.BGPMessage, error) {
 	withdrawnByFamily := map[packet.Family][]netip.Prefix{}
 	withdrawIfSent := func(prefix netip.Prefix) {
-		if c.sent[prefix] {
-			delete(c.sent, prefix)
+		if c.advertisedPrefixes[prefix] {
+			delete(c.advertisedPrefixes, prefix)
 			family := familyOf(prefix.Addr().Is6())
 			withdrawnByFamily[family] = append(withdrawnByFamily[family], prefix)
 		}
@@ -278,7 +278,7 @@ func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode send
 	// Group the routes that can share an UPDATE. The zero handle means that a route is withdrawn.
 	groups := map[routeGroup][]netip.Prefix{}
 	for prefix, attrs := range routes {
-		delete(c.unsent, prefix)
+		delete(c.unsendablePrefixes, prefix)
 		if attrs == (attrsHandle{}) {
 			withdrawIfSent(prefix)
 			continue
@@ -294,9 +294,9 @@ func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode send
 
 		updates, err := c.buildAdvertisements(prefixes, attrs)
 		if err != nil {
-			c.unsentErr = fmt.Errorf("%s routes are not sent: %w", familyName(group.ipv6), err)
+			c.unsendableErr = fmt.Errorf("%s routes are not sent: %w", familyName(group.ipv6), err)
 			for _, prefix := range prefixes {
-				c.unsent[prefix] = true
+				c.unsendablePrefixes[prefix] = true
 				withdrawIfSent(prefix)
 			}
 			continue
@@ -304,7 +304,7 @@ func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode send
 
 		messages = append(messages, updates...)
 		for _, prefix := range prefixes {
-			c.sent[prefix] = true
+			c.advertisedPrefixes[prefix] = true
 		}
 	}
 

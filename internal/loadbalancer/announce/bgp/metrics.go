@@ -10,18 +10,18 @@ func newPeerDesc(name, help string) *prometheus.Desc {
 }
 
 var (
-	upDesc      = newPeerDesc("bgp_session_up", "1 if the BGP session with the peer is established.")
-	routesDesc  = newPeerDesc("bgp_advertised_routes", "Routes that the peer has been sent in this session.")
-	sinceDesc   = newPeerDesc("bgp_session_since_timestamp_seconds", "Since when the BGP session is up, or down.")
-	bfdDesc     = newPeerDesc("bfd_session_up", "1 if BFD with the peer is up; only for peers with a BFD profile.")
-	problemDesc = prometheus.NewDesc("minato_bgp_session_problem",
+	upDesc              = newPeerDesc("bgp_session_up", "1 if the BGP session with the peer is established.")
+	routesDesc          = newPeerDesc("bgp_advertised_routes", "Routes that the peer has been sent in this session.")
+	stateChangeTimeDesc = newPeerDesc("bgp_session_since_timestamp_seconds", "Since when the BGP session is up, or down.")
+	bfdDesc             = newPeerDesc("bfd_session_up", "1 if BFD with the peer is up; only for peers with a BFD profile.")
+	problemDesc         = prometheus.NewDesc("minato_bgp_session_problem",
 		"1 while the BGP session is down or does not work in full, with the reason.",
 		[]string{"peer", "address", "reason"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (*Speaker) Describe(out chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{upDesc, routesDesc, sinceDesc, bfdDesc, problemDesc} {
+	for _, desc := range []*prometheus.Desc{upDesc, routesDesc, stateChangeTimeDesc, bfdDesc, problemDesc} {
 		out <- desc
 	}
 }
@@ -37,7 +37,7 @@ func (s *Speaker) Collect(out chan<- prometheus.Metric) {
 		emitGauge(upDesc, boolToFloat(session.Up))
 		emitGauge(routesDesc, float64(session.Routes))
 		if !session.Since.IsZero() {
-			emitGauge(sinceDesc, float64(session.Since.Unix()))
+			emitGauge(stateChangeTimeDesc, float64(session.Since.Unix()))
 		}
 		if session.BFD != "" {
 			emitGauge(bfdDesc, boolToFloat(session.BFD == "up"))

@@ -37,24 +37,24 @@ const (
 // session maintains the connection to one BGP peer, and reconnects after failures. Settings that are negotiated with
 // the peer are fixed for its lifetime; the others can be updated.
 type session struct {
-	cfg          *Config
-	name         string
-	settings     model.BGPSession // the settings at the time the session was created
-	table        *peerTable
-	ctx          context.Context
-	stop         func(stopReason)
-	done         chan struct{}
-	retryChanged wake.Signal // signals that the peer's connect time has changed
+	cfg                *Config
+	peerName           string
+	settings           model.BGPSession // the settings at the time the session was created
+	table              *peerTable
+	ctx                context.Context
+	stop               func(stopReason)
+	done               chan struct{}
+	connectTimeChanged wake.Signal // signals that the peer's connect time has changed
 	// peerKeepsRoutes is true if the peer agreed to graceful restart on the last connection.
 	peerKeepsRoutes atomic.Bool
 
 	mu   sync.Mutex
 	peer model.BGPPeer // the latest version of the BGPPeer
 	// needsReset is true if the BGPPeer has changed in a way that needs a new session, which waits for the reset lock.
-	needsReset bool
-	status     status.BGPSession
-	bfd        bfdMonitor
-	failConn   func(error) // terminates the current connection
+	needsReset      bool
+	status          status.BGPSession
+	bfd             bfdMonitor
+	abortConnection func(error) // terminates the current connection
 
 	reportMu     sync.Mutex
 	lastReported string // identifies the status that was last passed to Config.OnSessionChange
@@ -63,16 +63,16 @@ type session struct {
 func newSession(cfg *Config, listeners *bfd.Listeners, peer model.BGPPeer) *session {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	s := &session{
-		cfg:          cfg,
-		name:         peer.Name,
-		settings:     peer.Session,
-		table:        newPeerTable(),
-		ctx:          ctx,
-		peer:         peer,
-		retryChanged: wake.New(),
-		stop:         func(reason stopReason) { cancel(reason) },
-		done:         make(chan struct{}),
-		failConn:     func(error) {},
+		cfg:                cfg,
+		peerName:           peer.Name,
+		settings:           peer.Session,
+		table:              newPeerTable(),
+		ctx:                ctx,
+		peer:               peer,
+		connectTimeChanged: wake.New(),
+		stop:               func(reason stopReason) { cancel(reason) },
+		done:               make(chan struct{}),
+		abortConnection:    func(error) {},
 		status: status.BGPSession{
 			Node:    cfg.Node,
 			Peer:    peer.Name,
@@ -94,7 +94,7 @@ func (s *session) updatePeer(peer model.BGPPeer) {
 	s.mu.Unlock()
 
 	if old.ConnectRetry != peer.Session.ConnectRetry {
-		s.retryChanged.Notify()
+		s.connectTimeChanged.Notify()
 	}
 	if old.Keepalive != peer.Session.Keepalive {
 		s.table.updated.Notify() // wakes the connection, which then adjusts its keepalive timer
@@ -191,7 +191,7 @@ func (s *session) waitBeforeRetry(delay time.Duration) {
 	jitter := rand.N(delay / 4) // so that the nodes do not all reconnect at once
 	select {
 	case <-s.ctx.Done():
-	case <-s.retryChanged:
+	case <-s.connectTimeChanged:
 	case <-time.After(delay - jitter):
 	}
 }
@@ -243,14 +243,14 @@ func (s *session) serveConnection(msgConn *messageConn, params *sessionParams) e
 
 	// Let handleBFDFailure end this connection.
 	s.mu.Lock()
-	s.failConn = fail
+	s.abortConnection = fail
 	s.mu.Unlock()
 
 	conn := connection{
 		messageConn:   msgConn,
 		sessionParams: params,
 		table:         s.table,
-		onUpdate: func(numRoutes int, unsentErr error) {
+		onRoutesSent: func(numRoutes int, unsentErr error) {
 			s.markUp(params, numRoutes, unsentErr)
 		},
 		wantedKeepalive: func() time.Duration {
@@ -310,7 +310,7 @@ func (s *session) watchBFD(ctx context.Context) {
 func (s *session) handleBFDFailure(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.failConn(packet.NewMessageError(packet.BGP_ERROR_CEASE, subcodeBFDDown, nil, cause.Error()))
+	s.abortConnection(packet.NewMessageError(packet.BGP_ERROR_CEASE, subcodeBFDDown, nil, cause.Error()))
 }
 
 // setStatus copies the fields Up, Routes, Reason and LacksFamily into the session's status. It updates Since if Up has
@@ -347,9 +347,9 @@ func (s *session) reportStatus() {
 	s.lastReported = msg + current.Reason
 
 	if current.Reason == "" {
-		s.cfg.Log.Info(msg, "peer", s.name, "address", current.Address)
+		s.cfg.Log.Info(msg, "peer", s.peerName, "address", current.Address)
 	} else {
-		s.cfg.Log.Warn(msg, "peer", s.name, "address", current.Address, "error", current.Reason)
+		s.cfg.Log.Warn(msg, "peer", s.peerName, "address", current.Address, "error", current.Reason)
 	}
 	s.cfg.OnSessionChange(peer.Object, current)
 }

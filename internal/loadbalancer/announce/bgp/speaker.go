@@ -74,7 +74,7 @@ type Speaker struct {
 	pendingAddrs      map[netip.Addr]bool // addresses with new routes that wait for Publish
 	sessions          map[string]*session // keyed by peer name
 	stoppingSessions  []*session
-	synced            bool // the initial routes are in the tables, so End-of-RIB may be sent
+	hasInitialRoutes  bool // the initial routes are in the tables, so End-of-RIB may be sent
 	awaitingResetLock bool // runRollingReset is waiting for the reset lock
 
 	// While any of these is set, the Speaker has no sessions.
@@ -134,7 +134,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	// must wait if no new address could be programmed, because the previous process's rules may still work.
 	allHeld := numPending > 0 && len(s.pendingAddrs) == numPending
 	if next.LoadBalancing != nil && !allHeld {
-		s.synced = true
+		s.hasInitialRoutes = true
 	}
 
 	s.startSessions()
@@ -221,7 +221,7 @@ func (s *Speaker) withdrawDrainedRoutes() {
 // commitTables makes all route changes visible to the connections. The caller must hold s.mu.
 func (s *Speaker) commitTables() {
 	for _, session := range s.sessions {
-		session.table.commitChanges(s.synced)
+		session.table.commitChanges(s.hasInitialRoutes)
 	}
 }
 
@@ -260,7 +260,7 @@ func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 // addresses. The replacement's peer may have another name. The caller must hold s.mu.
 func (s *Speaker) hasGracefulReplacement(old *session) bool {
 	return slices.ContainsFunc(s.peers, func(peer model.BGPPeer) bool {
-		getsNewSession := peer.Name == old.name || s.sessions[peer.Name] == nil
+		getsNewSession := peer.Name == old.peerName || s.sessions[peer.Name] == nil
 		return getsNewSession &&
 			peer.Session.GracefulRestart &&
 			peer.Session.Remote() == old.settings.Remote() &&
@@ -286,7 +286,7 @@ func (s *Speaker) startSessions() {
 				session.table.adjustRoute(route, routeAdded)
 			}
 		}
-		session.table.commitChanges(s.synced)
+		session.table.commitChanges(s.hasInitialRoutes)
 
 		s.sessions[peer.Name] = session
 		go session.run(slices.Clone(s.stoppingSessions))
@@ -296,7 +296,7 @@ func (s *Speaker) startSessions() {
 // stopSession tells a session to stop, without waiting for it. The caller must hold s.mu.
 func (s *Speaker) stopSession(session *session, reason stopReason) {
 	session.stop(reason)
-	delete(s.sessions, session.name)
+	delete(s.sessions, session.peerName)
 	s.stoppingSessions = append(s.stoppingSessions, session)
 }
 

@@ -18,7 +18,7 @@ import (
 // interned.
 type routeAttrs struct {
 	localPref        uint32
-	prepend          int    // how many extra times the local AS number is added to the AS path
+	asPathPrepends   int    // how many extra times the local AS number is added to the AS path
 	communities      string // sorted, in wire format
 	largeCommunities string // sorted, in wire format
 	draining         bool
@@ -28,8 +28,8 @@ type routeAttrs struct {
 // comparisons cheap. The zero value means that there is no route.
 type attrsHandle = unique.Handle[routeAttrs]
 
-// prefixClaim records that a BGPAdvertisement requires a prefix to be advertised.
-type prefixClaim struct {
+// prefixRef records that a BGPAdvertisement requires a prefix to be advertised.
+type prefixRef struct {
 	advertisement *model.BGPAdvertisement
 	draining      bool
 	numAddrs      int // the number of addresses that need the prefix; several if it is an aggregate
@@ -38,21 +38,21 @@ type prefixClaim struct {
 // peerTable holds the routes that one peer should have (its Adj-RIB-Out). The Speaker edits it with adjustRoute and
 // commitChanges. The connection collects the changes at its own pace, so a slow peer does not block anything else.
 type peerTable struct {
-	claims        map[netip.Prefix][]prefixClaim
+	refsByPrefix  map[netip.Prefix][]prefixRef
 	dirtyPrefixes []netip.Prefix // the prefixes whose claims have changed since the last commit
 	updated       wake.Signal    // wakes the connection
 
-	mu      sync.Mutex // guards the fields below, which the connection reads
-	routes  map[netip.Prefix]attrsHandle
-	changed map[netip.Prefix]attrsHandle // changes since the last takeChanges; nil while there is no connection
-	synced  bool                         // all initial routes are present
+	mu               sync.Mutex // guards the fields below, which the connection reads
+	routes           map[netip.Prefix]attrsHandle
+	unsentChanges    map[netip.Prefix]attrsHandle // changes since the last takeChanges; nil while there is no connection
+	hasInitialRoutes bool                         // all initial routes are present
 }
 
 func newPeerTable() *peerTable {
 	return &peerTable{
-		claims:  map[netip.Prefix][]prefixClaim{},
-		routes:  map[netip.Prefix]attrsHandle{},
-		updated: wake.New(),
+		refsByPrefix: map[netip.Prefix][]prefixRef{},
+		routes:       map[netip.Prefix]attrsHandle{},
+		updated:      wake.New(),
 	}
 }
 
@@ -64,13 +64,13 @@ const (
 
 // adjustRoute adds delta to the reference count of a route. The change takes effect with the next commitChanges.
 func (t *peerTable) adjustRoute(route announce.Route, delta int) {
-	claims := t.claims[route.Prefix]
-	i := slices.IndexFunc(claims, func(c prefixClaim) bool {
+	claims := t.refsByPrefix[route.Prefix]
+	i := slices.IndexFunc(claims, func(c prefixRef) bool {
 		return c.advertisement == route.Advertisement && c.draining == route.Draining
 	})
 	if i < 0 {
 		i = len(claims)
-		claims = append(claims, prefixClaim{advertisement: route.Advertisement, draining: route.Draining})
+		claims = append(claims, prefixRef{advertisement: route.Advertisement, draining: route.Draining})
 	}
 
 	claims[i].numAddrs += delta
@@ -79,9 +79,9 @@ func (t *peerTable) adjustRoute(route announce.Route, delta int) {
 	}
 
 	if len(claims) == 0 {
-		delete(t.claims, route.Prefix)
+		delete(t.refsByPrefix, route.Prefix)
 	} else {
-		t.claims[route.Prefix] = claims
+		t.refsByPrefix[route.Prefix] = claims
 	}
 	t.dirtyPrefixes = append(t.dirtyPrefixes, route.Prefix)
 }
@@ -93,7 +93,7 @@ func (t *peerTable) commitChanges(synced bool) {
 	defer t.mu.Unlock()
 
 	for _, prefix := range t.dirtyPrefixes {
-		attrs := mergeClaims(t.claims[prefix])
+		attrs := mergePrefixRefs(t.refsByPrefix[prefix])
 		if attrs == t.routes[prefix] {
 			continue
 		}
@@ -105,16 +105,16 @@ func (t *peerTable) commitChanges(synced bool) {
 			t.routes[prefix] = attrs
 		}
 		// Changes are only tracked while there is a connection. A new connection sends the whole table.
-		if t.changed != nil {
-			t.changed[prefix] = attrs
+		if t.unsentChanges != nil {
+			t.unsentChanges[prefix] = attrs
 		}
 	}
 	t.dirtyPrefixes = nil
 
-	if len(t.changed) > 0 || synced != t.synced {
+	if len(t.unsentChanges) > 0 || synced != t.hasInitialRoutes {
 		t.updated.Notify()
 	}
-	t.synced = synced
+	t.hasInitialRoutes = synced
 }
 
 // takeChanges returns the routes that have changed since the last call, and starts tracking changes anew. A withdrawn
@@ -123,8 +123,8 @@ func (t *peerTable) takeChanges(includeUnchanged bool) (changes map[netip.Prefix
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	changes = t.changed
-	t.changed = map[netip.Prefix]attrsHandle{}
+	changes = t.unsentChanges
+	t.unsentChanges = map[netip.Prefix]attrsHandle{}
 
 	if changes == nil {
 		changes = make(map[netip.Prefix]attrsHandle, len(t.routes))
@@ -132,24 +132,24 @@ func (t *peerTable) takeChanges(includeUnchanged bool) (changes map[netip.Prefix
 	if includeUnchanged {
 		maps.Copy(changes, t.routes)
 	}
-	return changes, t.synced
+	return changes, t.hasInitialRoutes
 }
 
 // stopTracking stops recording changes until the next takeChanges. It is called when the connection ends.
 func (t *peerTable) stopTracking() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.changed = nil
+	t.unsentChanges = nil
 }
 
-// mergeClaims combines all claims on one prefix into the attributes of a single route. The route is draining only if
+// mergePrefixRefs combines all claims on one prefix into the attributes of a single route. The route is draining only if
 // all claims are; otherwise the draining claims are ignored. Without claims it returns the zero attrsHandle.
-func mergeClaims(claims []prefixClaim) attrsHandle {
+func mergePrefixRefs(claims []prefixRef) attrsHandle {
 	if len(claims) == 0 {
 		return attrsHandle{}
 	}
 
-	anyNotDraining := slices.ContainsFunc(claims, func(c prefixClaim) bool { return !c.draining })
+	anyNotDraining := slices.ContainsFunc(claims, func(c prefixRef) bool { return !c.draining })
 	attrs := routeAttrs{draining: !anyNotDraining}
 
 	var communities []uint32
@@ -160,7 +160,7 @@ func mergeClaims(claims []prefixClaim) attrsHandle {
 		}
 		ad := claim.advertisement
 		attrs.localPref = max(attrs.localPref, ad.LocalPref)
-		attrs.prepend = max(attrs.prepend, ad.Prepend)
+		attrs.asPathPrepends = max(attrs.asPathPrepends, ad.Prepend)
 		communities = append(communities, ad.Communities...)
 		largeCommunities = append(largeCommunities, ad.LargeCommunities...)
 	}

@@ -15,8 +15,8 @@ import (
 const (
 	defaultLocalPref          = 100 // the same default that routers use
 	communityGracefulShutdown = uint32(packet.COMMUNITY_PLANNED_SHUT)
-	// updateOverhead is the space that an UPDATE needs for its header and for the longest next hop attribute.
-	updateOverhead = packet.BGP_HEADER_LENGTH + 4 + 41
+	// updateOverheadBytes is the space that an UPDATE needs for its header and for the longest next hop attribute.
+	updateOverheadBytes = packet.BGP_HEADER_LENGTH + 4 + 41
 )
 
 var errTooManyCommunities = errors.New("their communities do not fit into a message")
@@ -71,7 +71,7 @@ func (p *sessionParams) pathAttributes(attrs routeAttrs) []packet.PathAttributeI
 	result := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP)}
 
 	// An eBGP peer gets the local AS number as the AS path, repeated for prepending. An iBGP peer gets LOCAL_PREF instead.
-	pathLen := 1 + attrs.prepend
+	pathLen := 1 + attrs.asPathPrepends
 	as4Segment := packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{p.localASN}, pathLen))
 	var asPath []packet.AsPathParamInterface // stays empty for iBGP
 	switch {
@@ -161,7 +161,7 @@ func buildWithdrawals(prefixes []netip.Prefix) ([]*packet.BGPMessage, error) {
 func splitIntoUpdates(prefixes []netip.Prefix, attrsLen int,
 	newUpdate func([]packet.PathNLRI) (*packet.BGPMessage, error)) ([]*packet.BGPMessage, error) {
 	maxPrefixLen := 1 + prefixes[0].Addr().BitLen()/8 // in bytes, including the length byte
-	prefixesPerMessage := (packet.BGP_MAX_MESSAGE_LENGTH - updateOverhead - attrsLen) / maxPrefixLen
+	prefixesPerMessage := (packet.BGP_MAX_MESSAGE_LENGTH - updateOverheadBytes - attrsLen) / maxPrefixLen
 	if prefixesPerMessage < 1 {
 		return nil, errTooManyCommunities
 	}

@@ -74,7 +74,7 @@ type Applier struct {
 	plan              *announce.Plan             // nil while no Service requests DSR
 	addresses         map[netip.Addr]addressState
 	hasInheritedRules bool            // the kernel still has the previous process's rules
-	heartbeatsSince   time.Time       // when this process became the only receiver of the heartbeats
+	warmupStartedAt   time.Time       // when this process became the only receiver of the heartbeats
 	linksListedAt     time.Time       // when the interfaces were last listed
 	linksChanged      bool            // the interfaces have changed since the last plan
 	obstacles         *pass.Obstacles // the result of cfg.Path.Obstacles at the time of the last plan
@@ -84,11 +84,11 @@ type Applier struct {
 
 // addressState is the node's DSR plan for one load balancer address.
 type addressState struct {
-	ports       []announce.DSRPort
-	hops        []*hopTable      // one for each element of ports
-	wantedPorts []netip.AddrPort // the ports that would use DSR if no firewall or qdisc dropped their packets
-	obstacle    string           // why some or all ports fall back to plain traffic policy Local
-	lastWarning string           // the text of the last Event
+	ports          []announce.DSRPort
+	hops           []*hopTable      // one for each element of ports
+	portsToProbe   []netip.AddrPort // the ports that would use DSR if no firewall or qdisc dropped their packets
+	fallbackReason string           // why some or all ports fall back to plain traffic policy Local
+	lastWarning    string           // the text of the last Event
 }
 
 // New creates an Applier. It commits a trial transaction to probe the kernel, so it must be called before the dataplane
@@ -136,7 +136,7 @@ func New(cfg Config) (*Applier, error) {
 	}
 
 	a.Reset()
-	cfg.Path.AddPortSource(a.wantedPorts)
+	cfg.Path.AddPortSource(a.portsToProbe)
 	return a, nil
 }
 
@@ -156,8 +156,8 @@ func (a *Applier) Reset() {
 	a.dsrServices = map[model.ServiceName]bool{}
 	a.addresses = map[netip.Addr]addressState{}
 	for _, state := range a.families {
-		state.installed = nil
-		state.pending = hopsByPort{}
+		state.installedPorts = nil
+		state.pendingChanges = hopsByPort{}
 	}
 }
 
@@ -206,14 +206,14 @@ func (a *Applier) programFamily(family nfnl.Family) error {
 	state := a.families[family]
 
 	var err error
-	if state.installed != nil {
-		err = state.applyChanges(state.pending)
+	if state.installedPorts != nil {
+		err = state.applyChanges(state.pendingChanges)
 	}
-	if state.installed == nil || err != nil {
+	if state.installedPorts == nil || err != nil {
 		err = state.syncPorts(a.plannedHops(family))
 	}
 
-	state.pending = hopsByPort{}
+	state.pendingChanges = hopsByPort{}
 	return err
 }
 
@@ -231,11 +231,11 @@ func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
 	}
 
 	// The warm-up starts once this process receives the heartbeats alone, and a snapshot lists peers.
-	if a.cfg.PredecessorDone == nil && a.heartbeatsSince.IsZero() && len(next.Peers) > 0 {
-		a.heartbeatsSince = time.Now()
+	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && len(next.Peers) > 0 {
+		a.warmupStartedAt = time.Now()
 	}
 
-	warmedUp := !a.heartbeatsSince.IsZero() && time.Since(a.heartbeatsSince) >= heartbeatWarmupPeriod
+	warmedUp := !a.warmupStartedAt.IsZero() && time.Since(a.warmupStartedAt) >= heartbeatWarmupPeriod
 	if warmedUp {
 		a.hasInheritedRules = false
 	}
@@ -288,7 +288,7 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 	// Mark all old ports for removal. The ports that remain are unmarked or overwritten below.
 	old := a.addresses[addr]
 	for _, port := range old.ports {
-		family.pending[port.AddrPort] = nil
+		family.pendingChanges[port.AddrPort] = nil
 	}
 
 	announcement := a.plan.Lookup(addr)
@@ -305,7 +305,7 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 		})
 		if unchangedIndex >= 0 {
 			state.hops = append(state.hops, old.hops[unchangedIndex])
-			delete(family.pending, port.AddrPort)
+			delete(family.pendingChanges, port.AddrPort)
 			continue
 		}
 
@@ -314,7 +314,7 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 			hopsByMembers[key] = newHopTable(port.Members, a.cfg.Node.Name)
 		}
 		state.hops = append(state.hops, hopsByMembers[key])
-		family.pending[port.AddrPort] = hopsByMembers[key]
+		family.pendingChanges[port.AddrPort] = hopsByMembers[key]
 	}
 
 	state.lastWarning = a.warnIfDegraded(announcement, state, old.lastWarning)
@@ -324,27 +324,27 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 // selectPorts determines which ports of an address can use DSR on this node, and the first obstacle for those that
 // cannot. It leaves the hops of the result unset.
 func (a *Applier) selectPorts(family *familyState, announcement *announce.Announcement) addressState {
-	state := addressState{obstacle: a.findObstacle(family, announcement)}
-	if state.obstacle != "" {
+	state := addressState{fallbackReason: a.findFallbackReason(family, announcement)}
+	if state.fallbackReason != "" {
 		return state
 	}
 
 	for svc, frontend := range announcement.Frontends() {
 		if svc.DSR && svc.PortSupportsDSR(frontend) {
-			state.wantedPorts = append(state.wantedPorts, frontend.Addr)
+			state.portsToProbe = append(state.portsToProbe, frontend.Addr)
 		}
 	}
 	a.cfg.Path.RequestCheck() // makes the EgressPath probe the wanted ports, if it is idle
 
 	// Leave out the ports whose packets the node's firewall or qdisc would drop.
-	state.obstacle = a.obstacles.NodeWide
-	if state.obstacle != "" {
+	state.fallbackReason = a.obstacles.NodeWide
+	if state.fallbackReason != "" {
 		return state
 	}
 
 	for _, port := range announcement.DSRPorts(family.subnets) {
 		if obstacle := a.obstacles.ForPort(port.AddrPort); obstacle != "" {
-			state.obstacle = cmp.Or(state.obstacle, obstacle)
+			state.fallbackReason = cmp.Or(state.fallbackReason, obstacle)
 		} else {
 			state.ports = append(state.ports, port)
 		}
@@ -352,14 +352,14 @@ func (a *Applier) selectPorts(family *familyState, announcement *announce.Announ
 	return state
 }
 
-// wantedPorts returns the ports for which the EgressPath must check that packets can leave the node.
-func (a *Applier) wantedPorts() []netip.AddrPort {
+// portsToProbe returns the ports for which the EgressPath must check that packets can leave the node.
+func (a *Applier) portsToProbe() []netip.AddrPort {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	var ports []netip.AddrPort
 	for _, state := range a.addresses {
-		ports = append(ports, state.wantedPorts...)
+		ports = append(ports, state.portsToProbe...)
 	}
 	return ports
 }
@@ -413,13 +413,13 @@ func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	a.refreshLinks()
 	// A nil state.installed means that the kernel's state is unknown, so that Program must read and repair it.
 	for _, state := range a.families {
-		if len(state.installed) > 0 {
+		if len(state.installedPorts) > 0 {
 			_, intact, _ := state.checkTable() // the next Program reports any error
 			if !intact {
-				state.installed = nil
+				state.installedPorts = nil
 			}
 		}
-		differs = differs || state.installed == nil
+		differs = differs || state.installedPorts == nil
 	}
 	return differs || a.linksChanged || a.obstacles != a.cfg.Path.Obstacles(), nil
 }

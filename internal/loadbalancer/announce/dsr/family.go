@@ -16,10 +16,10 @@ import (
 // familyState is the Applier's state for one IP family.
 type familyState struct {
 	table
-	nodeAddr netip.Addr
-	links    []lan.Link
-	subnets  []netip.Prefix // the subnets of the interface that has nodeAddr
-	pending  hopsByPort     // changes that have not been written to the kernel yet
+	nodeAddr       netip.Addr
+	links          []lan.Link
+	subnets        []netip.Prefix // the subnets of the interface that has nodeAddr
+	pendingChanges hopsByPort     // changes that have not been written to the kernel yet
 }
 
 // setLinks stores the node's interfaces and reports whether they have changed. If no interface has the node's address,
@@ -31,7 +31,7 @@ func (f *familyState) setLinks(links []lan.Link) (changed bool) {
 	}
 
 	if f.linkName != links[i].Name {
-		f.installed = nil // the rules contain the interface name, so force a full sync
+		f.installedPorts = nil // the rules contain the interface name, so force a full sync
 	}
 	f.links = links
 	f.linkName = links[i].Name
@@ -39,10 +39,10 @@ func (f *familyState) setLinks(links []lan.Link) (changed bool) {
 	return true
 }
 
-// linkObstacle explains why the node's interfaces rule out DSR for an address, or returns "" if they do not. Packets
+// linkFallbackReason explains why the node's interfaces rule out DSR for an address, or returns "" if they do not. Packets
 // are passed to the addresses of the Nodes. If these are on a different interface than the client, reverse path
 // filtering would drop the packets.
-func (f *familyState) linkObstacle(a *announce.Announcement) string {
+func (f *familyState) linkFallbackReason(a *announce.Announcement) string {
 	if f.linkName == "" {
 		return fmt.Sprintf("its address %s is on no Ethernet interface", f.nodeAddr)
 	}

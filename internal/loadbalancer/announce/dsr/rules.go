@@ -19,10 +19,10 @@ const tableName = "minato-direct"
 
 // Names of the nftables sets and maps. The comments give their keys and values.
 const (
-	setPorts     = "ports"     // address . port, for every DSR port
-	setUnsettled = "unsettled" // address . port, if the bucket orders have changed within announce.ConvergencePeriod
-	setFirst     = "first"     // address . port . bucket -> the bucket's first node, unless it is this node
-	setNext      = "next"      // address . port . bucket -> the node after this one in the bucket's order
+	portsSet           = "ports"     // address . port, for every DSR port
+	recentlyChangedSet = "unsettled" // address . port, if the bucket orders have changed within announce.ConvergencePeriod
+	firstNodeMap       = "first"     // address . port . bucket -> the bucket's first node, unless it is this node
+	nextNodeMap        = "next"      // address . port . bucket -> the node after this one in the bucket's order
 )
 
 // A packet that has been passed on has a TTL of the binary form 101N HHHH, where N is noResetBit and H counts down the
@@ -30,15 +30,15 @@ const (
 const (
 	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
 	// of being answered with a reset.
-	noResetBit = 0b0001_0000
-	hopsMask   = 0b0000_1111
-	// initialHops is the value of H on the node that received the packet from the client.
-	initialHops = hopsMask
+	noResetBit   = 0b0001_0000
+	hopCountMask = 0b0000_1111
+	// initialHopCount is the value of H on the node that received the packet from the client.
+	initialHopCount = hopCountMask
 	// hopsLeftBit is the highest bit of H. It stays set until the packet has visited the maximum number of nodes.
 	hopsLeftBit = announce.MaxNodesPerBucket
-	// returnHops is the value of H for the hop back to the first node. That hop decrements H to 3, by which the first node
+	// hopCountForReturn is the value of H for the hop back to the first node. That hop decrements H to 3, by which the first node
 	// recognizes the packet.
-	returnHops = 0b0000_0100
+	hopCountForReturn = 0b0000_0100
 )
 
 // ruleset generates the static contents of the nftables table for one IP family.
@@ -49,12 +49,12 @@ type ruleset struct {
 
 // packetKind describes how to match one kind of packet, and where to find the fields that identify its connection.
 type packetKind struct {
-	chain            string
-	match            []nfnl.Expr
-	portOffset       uint32 // the offset of the Service's port from the start of the transport header
-	clientPortOffset uint32 // the offset of the client's port from the start of the transport header
-	loadClientAddr   func(nfnl.Reg) nfnl.Expr
-	opensWithSYN     bool
+	chain             string
+	match             []nfnl.Expr
+	servicePortOffset uint32 // the offset of the Service's port from the start of the transport header
+	clientPortOffset  uint32 // the offset of the client's port from the start of the transport header
+	loadClientAddr    func(nfnl.Reg) nfnl.Expr
+	canBeSYN          bool
 }
 
 // packetKinds returns the two kinds of packets that DSR handles: TCP segments, and ICMP errors about a TCP reply, such
@@ -77,11 +77,11 @@ func (r ruleset) packetKinds() []packetKind {
 	header := r.family.Header()
 	reg := nfnl.R(0)
 	segments := packetKind{
-		chain:          "segments",
-		match:          nfnl.MatchProtocol(unix.IPPROTO_TCP),
-		portOffset:     2,
-		loadClientAddr: header.LoadSource,
-		opensWithSYN:   true,
+		chain:             "segments",
+		match:             nfnl.MatchProtocol(unix.IPPROTO_TCP),
+		servicePortOffset: 2,
+		loadClientAddr:    header.LoadSource,
+		canBeSYN:          true,
 	}
 	// The quoted packet is a reply, so its source port is the Service's, and its destination is the client.
 	icmpErrors := packetKind{
@@ -92,8 +92,8 @@ func (r ruleset) packetKinds() []packetKind {
 			nfnl.Payload(nfnl.TransportHeader, protocolOffset, 1, reg),
 			nfnl.Cmp(nfnl.Equal, reg, []byte{unix.IPPROTO_TCP}),
 		),
-		portOffset:       portsOffset,
-		clientPortOffset: portsOffset + 2,
+		servicePortOffset: portsOffset,
+		clientPortOffset:  portsOffset + 2,
 		loadClientAddr: func(dst nfnl.Reg) nfnl.Expr {
 			return nfnl.Payload(nfnl.TransportHeader, quoteOffset+header.Destination, header.AddrLen, dst)
 		},
@@ -109,7 +109,7 @@ func (r ruleset) loadFrontend(kind packetKind) []nfnl.Expr {
 	header := r.family.Header()
 	return []nfnl.Expr{
 		header.LoadDestination(nfnl.R(0)),
-		nfnl.Payload(nfnl.TransportHeader, kind.portOffset, 2, nfnl.R(header.Words)),
+		nfnl.Payload(nfnl.TransportHeader, kind.servicePortOffset, 2, nfnl.R(header.Words)),
 	}
 }
 
@@ -170,23 +170,23 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 		nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Goto, Chain: kind.chain}),
 	}
 	add("prerouting", "unknown to conntrack", inCtState(nfnl.CtStateNew|nfnl.CtStateInvalid), kind.match,
-		inSet(setPorts), gotoIfFromLink)
+		inSet(portsSet), gotoIfFromLink)
 
 	chain := kind.chain
 	ttl := pass.TTL{Header: r.family.Header()}
 	mark := pass.DSRMark()
 	fromClient := ttl.MatchWithoutMark(mark)
-	startHops := ttl.Set(mark.Bits | initialHops)
+	startHops := ttl.Set(mark.Bits | initialHopCount)
 
 	// A SYN is passed on at most once, to the first node of its bucket.
-	if kind.opensWithSYN {
+	if kind.canBeSYN {
 		isSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.NotEqual)
-		add(chain, "new, to the first node", isSYN, fromClient, r.passToNode(kind, setFirst, startHops...))
+		add(chain, "new, to the first node", isSYN, fromClient, r.passToNode(kind, firstNodeMap, startHops...))
 		add(chain, "new, for this node", isSYN, countedVerdict(nfnl.Accept))
 	}
 
 	// Accept a packet that the last rule has sent back from another node. Start counting hops for a client's packet.
-	hasReturned := ttl.Compare(mark.Mask|hopsLeftBit|returnHops, nfnl.Equal, mark.Bits)
+	hasReturned := ttl.Compare(mark.Mask|hopsLeftBit|hopCountForReturn, nfnl.Equal, mark.Bits)
 	add(chain, "returned to be reset", hasReturned, countedVerdict(nfnl.Accept))
 	add(chain, "from the client", fromClient, startHops)
 
@@ -194,19 +194,19 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 	// nodes may skip each other while their bucket orders differ.
 	forbidReset := ttl.SetBits(noResetBit, noResetBit)
 	add(chain, "maybe only outside the window", inCtState(nfnl.CtStateInvalid), forbidReset)
-	add(chain, "nodes may disagree", inSet(setUnsettled), forbidReset)
+	add(chain, "nodes may disagree", inSet(recentlyChangedSet), forbidReset)
 
 	// Try the nodes of the bucket in order.
-	notPassedYet := ttl.Compare(hopsMask, nfnl.Equal, initialHops)
+	notPassedYet := ttl.Compare(hopCountMask, nfnl.Equal, initialHopCount)
 	hasHopsLeft := ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0)
-	add(chain, "to the first node", notPassedYet, r.passToNode(kind, setFirst))
-	add(chain, "to the next node", hasHopsLeft, r.passToNode(kind, setNext))
+	add(chain, "to the first node", notPassedYet, r.passToNode(kind, firstNodeMap))
+	add(chain, "to the next node", hasHopsLeft, r.passToNode(kind, nextNodeMap))
 
 	// No node knows the packet. Unless a reset is forbidden, return it to the first node, which enforces the source
 	// ranges and has an endpoint to send the reset.
 	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
 	add(chain, "not found, in doubt", resetForbidden, countedVerdict(nfnl.Drop))
-	add(chain, "not found", r.passToNode(kind, setFirst, ttl.Set(mark.Bits|returnHops)...))
+	add(chain, "not found", r.passToNode(kind, firstNodeMap, ttl.Set(mark.Bits|hopCountForReturn)...))
 	return rules
 }
 
@@ -236,19 +236,19 @@ func (r ruleset) createTable(b *nfnl.Batch) {
 	set := nfnl.Set{
 		Family:  r.family,
 		Table:   tableName,
-		Name:    setPorts,
+		Name:    portsSet,
 		KeyType: nfnl.Concat(header.AddrType, nfnl.TypePort),
 		KeyLen:  header.AddrLen + 4, // the port is padded to four bytes
 	}
 	b.AddSet(set)
 
 	// The set of unsettled ports has the same keys, but its elements expire.
-	set.Name = setUnsettled
+	set.Name = recentlyChangedSet
 	set.Flags = nfnl.Timeout
 	set.DefaultTimeoutMS = uint64(announce.ConvergencePeriod.Milliseconds())
 	b.AddSet(set)
 
-	for _, name := range hopSets {
+	for _, name := range hopMaps {
 		b.AddSet(nfnl.Set{
 			Family:   r.family,
 			Table:    tableName,

@@ -12,9 +12,9 @@ import (
 	"minato/internal/model"
 )
 
-// findObstacle explains why the node serves an address with plain traffic policy Local instead of DSR. It returns "" if
+// findFallbackReason explains why the node serves an address with plain traffic policy Local instead of DSR. It returns "" if
 // DSR is possible. It does not check the node's firewall and qdiscs; pass.EgressPath does that.
-func (a *Applier) findObstacle(family *familyState, announcement *announce.Announcement) string {
+func (a *Applier) findFallbackReason(family *familyState, announcement *announce.Announcement) string {
 	switch {
 	case announcement.UsesBGP() && !announcement.UsesLayer2():
 		return "the IP is advertised only by BGP, where the router spreads the connections"
@@ -25,7 +25,7 @@ func (a *Applier) findObstacle(family *familyState, announcement *announce.Annou
 	case a.snapshot.NodeCount() > model.MaxHeartbeatNodes:
 		return fmt.Sprintf("it sends no heartbeats in a cluster of more than %d nodes", model.MaxHeartbeatNodes)
 	}
-	return family.linkObstacle(announcement)
+	return family.linkFallbackReason(announcement)
 }
 
 // warnIfDegraded records an Event if DSR cannot use all pods of an address for a permanent reason. The Event is skipped
@@ -63,8 +63,8 @@ func (a *Applier) shouldRecordEvents(announcement *announce.Announcement) bool {
 // there is neither.
 func (a *Applier) formatWarning(addr netip.Addr, state addressState) string {
 	self := a.cfg.Node.Name
-	if state.obstacle != "" {
-		return fmt.Sprintf("node %s cannot use direct server return for %s: %s", self, addr, state.obstacle)
+	if state.fallbackReason != "" {
+		return fmt.Sprintf("node %s cannot use direct server return for %s: %s", self, addr, state.fallbackReason)
 	}
 
 	var unreachable []string
@@ -91,7 +91,7 @@ func (a *Applier) DSRPorts(addr netip.Addr) (ports []announce.DSRPort, obstacle 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	state := a.addresses[addr]
-	return state.ports, state.obstacle
+	return state.ports, state.fallbackReason
 }
 
 // Problem returns the error of the last attempt to program the kernel, or "" if it succeeded.
@@ -122,7 +122,7 @@ func (a *Applier) Diff() (lines []string, err error) {
 
 		reportDrift := func(port netip.AddrPort, problem string) {
 			lines = append(lines, fmt.Sprintf("direct server return for %s: %s", port, problem))
-			state.installed = nil // makes the next Program reread the kernel
+			state.installedPorts = nil // makes the next Program reread the kernel
 		}
 		for port, want := range a.plannedHops(family) {
 			if actual[port] == nil {

@@ -15,12 +15,12 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// hopSets names the two nftables maps that lead from a bucket to a node.
-var hopSets = [...]string{setFirst, setNext}
+// hopMaps names the two nftables maps that lead from a bucket to a node.
+var hopMaps = [...]string{firstNodeMap, nextNodeMap}
 
 // hopTable tells a node where to pass the packets of one port. For each bucket, it holds the address of the first node
 // (index 0) and of the next node (index 1). The zero address means that there is none. A hopTable is immutable.
-type hopTable [len(hopSets)][announce.NumBuckets]netip.Addr
+type hopTable [len(hopMaps)][announce.NumBuckets]netip.Addr
 
 // newHopTable computes the part of the bucket orders that one node needs: the first node of each bucket, and the node
 // that follows this one.
@@ -52,9 +52,9 @@ func portKey(port netip.AddrPort) []byte {
 // table manages the nftables table of one IP family. The table exists in the kernel only while it has ports.
 type table struct {
 	ruleset
-	conn      *nfnl.Conn
-	commit    func(*nfnl.Batch) error
-	installed hopsByPort // the ports in the kernel; nil if they are unknown and must be read
+	conn           *nfnl.Conn
+	commit         func(*nfnl.Batch) error
+	installedPorts hopsByPort // the ports in the kernel; nil if they are unknown and must be read
 }
 
 // checkTable reports whether the table exists in the kernel, and whether its rules are complete and up to date.
@@ -79,11 +79,11 @@ func (t *table) readPorts() (ports hopsByPort, exists bool, err error) {
 		return ports, exists, err
 	}
 
-	err = t.forEachElement(setPorts, func(port netip.AddrPort, _ nfnl.Element) { ports[port] = new(hopTable) })
+	err = t.forEachElement(portsSet, func(port netip.AddrPort, _ nfnl.Element) { ports[port] = new(hopTable) })
 
 	// A key in the hop maps is the address, the port padded to four bytes, and the bucket.
 	bucketOffset := t.family.Header().AddrLen + 4
-	for i, set := range hopSets {
+	for i, set := range hopMaps {
 		readErr := t.forEachElement(set, func(port netip.AddrPort, element nfnl.Element) {
 			bucket := binary.NativeEndian.Uint32(element.Key[bucketOffset:])
 			if ports[port] == nil || bucket >= announce.NumBuckets {
@@ -118,7 +118,7 @@ func (t *table) syncPorts(want hopsByPort) error {
 	if err != nil {
 		return err
 	}
-	t.installed = installed
+	t.installedPorts = installed
 
 	// Write all wanted ports, and remove the installed ports that are not wanted.
 	changes := maps.Clone(want)
@@ -141,7 +141,7 @@ func (t *table) applyChanges(changes hopsByPort) (err error) {
 	}
 	defer func() {
 		if err != nil {
-			t.installed = nil // the kernel's state is now unknown, and must be read again
+			t.installedPorts = nil // the kernel's state is now unknown, and must be read again
 		}
 	}()
 
@@ -154,7 +154,7 @@ func (t *table) applyChanges(changes hopsByPort) (err error) {
 		// Mark the ports as unsettled first, because a lookup may miss an element that is being replaced. Renew the marks
 		// regularly, so that they do not expire during a long update.
 		if time.Since(markedAt) > time.Second {
-			if err := t.commit(t.unsettledBatch(remaining)); err != nil {
+			if err := t.commit(t.markChangedBatch(remaining)); err != nil {
 				return err
 			}
 			markedAt = time.Now()
@@ -173,11 +173,11 @@ func (t *table) applyChanges(changes hopsByPort) (err error) {
 	return t.deleteIfEmpty()
 }
 
-// unsettledBatch returns a transaction that adds the ports to the table and marks them as unsettled. If the table has
+// markChangedBatch returns a transaction that adds the ports to the table and marks them as unsettled. If the table has
 // no ports yet, the transaction recreates it first.
-func (t *table) unsettledBatch(ports []netip.AddrPort) *nfnl.Batch {
+func (t *table) markChangedBatch(ports []netip.AddrPort) *nfnl.Batch {
 	b := nfnl.NewBatch()
-	if len(t.installed) == 0 {
+	if len(t.installedPorts) == 0 {
 		t.deleteTable(b)
 		t.createTable(b)
 	}
@@ -188,11 +188,11 @@ func (t *table) unsettledBatch(ports []netip.AddrPort) *nfnl.Batch {
 	}
 
 	// Add, delete and add again, to restart the timeout whether or not an element already exists.
-	b.AddElements(t.family, tableName, setUnsettled, keys...)
-	b.DeleteElements(t.family, tableName, setUnsettled, keys...)
-	b.AddElements(t.family, tableName, setUnsettled, keys...)
+	b.AddElements(t.family, tableName, recentlyChangedSet, keys...)
+	b.DeleteElements(t.family, tableName, recentlyChangedSet, keys...)
+	b.AddElements(t.family, tableName, recentlyChangedSet, keys...)
 
-	b.AddElements(t.family, tableName, setPorts, keys...)
+	b.AddElements(t.family, tableName, portsSet, keys...)
 	return b
 }
 
@@ -200,10 +200,10 @@ func (t *table) unsettledBatch(ports []netip.AddrPort) *nfnl.Batch {
 // port.
 func (t *table) writePort(b *nfnl.Batch, port netip.AddrPort, want *hopTable) {
 	var empty hopTable
-	oldHops := cmp.Or(t.installed[port], &empty)
+	oldHops := cmp.Or(t.installedPorts[port], &empty)
 	newHops := cmp.Or(want, &empty)
 
-	for i, set := range hopSets {
+	for i, set := range hopMaps {
 		var removed, added []nfnl.Element
 		for bucket, newNode := range &newHops[i] {
 			oldNode := oldHops[i][bucket]
@@ -225,17 +225,17 @@ func (t *table) writePort(b *nfnl.Batch, port netip.AddrPort, want *hopTable) {
 		b.AddElements(t.family, tableName, set, added...)
 	}
 
-	t.installed[port] = want
+	t.installedPorts[port] = want
 	if want == nil {
-		delete(t.installed, port)
-		b.DeleteElements(t.family, tableName, setPorts, nfnl.Element{Key: portKey(port)})
+		delete(t.installedPorts, port)
+		b.DeleteElements(t.family, tableName, portsSet, nfnl.Element{Key: portKey(port)})
 	}
 }
 
 // deleteIfEmpty deletes the table from the kernel if it has no ports.
 func (t *table) deleteIfEmpty() error {
 	b := nfnl.NewBatch()
-	if len(t.installed) == 0 {
+	if len(t.installedPorts) == 0 {
 		t.deleteTable(b)
 	}
 	return t.commit(b)

@@ -18,10 +18,10 @@ func (h *Heartbeat) SetSupportsDSR(supported bool) {
 func (h *Heartbeat) setCapability(bit uint64, enabled bool) {
 	switch {
 	case enabled:
-		h.lastNumberSent |= bit
-	case h.lastNumberSent&bit != 0:
-		h.lastNumberSent &^= bit
-		h.session = newSession() // within a session, peers would reject the lower number as a replay
+		h.lastSentSequence |= bit
+	case h.lastSentSequence&bit != 0:
+		h.lastSentSequence &^= bit
+		h.sessionID = newSessionID() // within a session, peers would reject the lower number as a replay
 	}
 }
 
@@ -32,7 +32,7 @@ func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 	h.setCapability(seenAllPeersBit, h.hasSeenAllPeers(peers, members))
 
 	for i, peer := range peers {
-		number := h.lastNumberFrom(peer.NodeName)
+		number := h.lastSequenceFrom(peer.NodeName)
 		peers[i].SupportsDSR = number&dsrBit != 0
 		peers[i].ElectionV2 = number&electionV2Bit != 0
 		peers[i].SeenAllPeers = number&seenAllPeersBit != 0
@@ -53,18 +53,18 @@ func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
 		}
 
 		isAlive := heard && peers[i].State < model.PeerDead
-		if isAlive && h.lastNumberFrom(member.Name)&electionV2Bit == 0 {
+		if isAlive && h.lastSequenceFrom(member.Name)&electionV2Bit == 0 {
 			return false
 		}
 	}
 	return len(members) > 0 // a cluster that is too large for heartbeats has no members
 }
 
-// lastNumberFrom returns the number of the last message from an agent, which may be this one. The caller must hold
+// lastSequenceFrom returns the number of the last message from an agent, which may be this one. The caller must hold
 // h.mu.
-func (h *Heartbeat) lastNumberFrom(name string) uint64 {
+func (h *Heartbeat) lastSequenceFrom(name string) uint64 {
 	if name == h.cfg.Self.Name {
-		return h.lastNumberSent
+		return h.lastSentSequence
 	}
-	return h.replayGuardFor(name).number
+	return h.replayGuardFor(name).lastSequence
 }

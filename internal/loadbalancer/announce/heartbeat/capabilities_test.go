@@ -40,7 +40,7 @@ func TestAnAgentJoinsDirectServerReturnWithMessagesOfVersion2(t *testing.T) {
 }
 
 func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
-	const older, current = linksBit, linksBit | electionV2Bit
+	const older, current = linkReportsBit, linkReportsBit | electionV2Bit
 	for _, c := range []struct {
 		name   string
 		other  Member
@@ -59,7 +59,7 @@ func TestWhenAnAgentHasHeardAllOthers(t *testing.T) {
 		h, peers := New(Config{Self: self}), []model.Peer{{NodeName: "a"}}
 		c.other.Name = "b"
 		if c.number != 0 {
-			h.replayGuardFor("b").number = c.number
+			h.replayGuardFor("b").lastSequence = c.number
 			peers = append(peers, model.Peer{NodeName: "b", State: c.state})
 		}
 

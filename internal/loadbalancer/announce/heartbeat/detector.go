@@ -11,8 +11,8 @@ import (
 // detector is the failure detector of one agent. It records when each peer was last heard, and decides which peers are
 // alive. It never reads a clock; callers pass in the time.
 type detector struct {
-	self            string
-	witness         string                // the agent that breaks the tie between two equal halves; empty if there is none
+	selfName        string
+	tieBreakerName  string                // the agent that breaks the tie between two equal halves; empty if there is none
 	peers           map[string]peerRecord // keyed by name
 	ownState        model.PeerState
 	recoveringSince time.Time // when this agent last became PeerNew
@@ -30,10 +30,10 @@ type peerRecord struct {
 }
 
 // newDetector returns a detector for an agent that starts out healthy. The witness counts as just heard.
-func newDetector(self, witness string, now time.Time) detector {
-	d := detector{self: self, witness: witness, peers: map[string]peerRecord{}, evaluatedAt: now}
-	if witness != "" {
-		d.peers[witness] = peerRecord{heardAt: now}
+func newDetector(selfName, tieBreakerName string, now time.Time) detector {
+	d := detector{selfName: selfName, tieBreakerName: tieBreakerName, peers: map[string]peerRecord{}, evaluatedAt: now}
+	if tieBreakerName != "" {
+		d.peers[tieBreakerName] = peerRecord{heardAt: now}
 	}
 	return d
 }
@@ -81,9 +81,9 @@ func (d *detector) recoveredTogether(peer peerRecord) bool {
 	return peer.recoveringSince.Sub(d.recoveringSince).Abs() <= peerTimeout
 }
 
-// discountDelay extends the peers' timeouts by the time that this evaluation is overdue. On a busy machine their
+// extendPeerTimeouts extends the peers' timeouts by the time that this evaluation is overdue. On a busy machine their
 // heartbeats are probably late too, or waiting to be read.
-func (d *detector) discountDelay(delay time.Duration) {
+func (d *detector) extendPeerTimeouts(delay time.Duration) {
 	if delay <= 0 {
 		return
 	}
@@ -104,7 +104,7 @@ func (d *detector) hasStalled(now time.Time) bool {
 // every heartbeatInterval.
 func (d *detector) evaluateMembership(now time.Time, members []Member) Membership {
 	// knownDown has an entry for every member and for the witness, so it also serves as the set of peers to keep.
-	knownDown := map[string]bool{d.witness: false}
+	knownDown := map[string]bool{d.tieBreakerName: false}
 	for _, member := range members {
 		knownDown[member.Name] = member.KnownDown
 	}
@@ -116,11 +116,11 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 	if d.hasStalled(now) { // other nodes may have taken over
 		d.resumeAfterPause(now)
 	}
-	d.discountDelay(now.Sub(d.evaluatedAt) - heartbeatInterval)
+	d.extendPeerTimeouts(now.Sub(d.evaluatedAt) - heartbeatInterval)
 	d.evaluatedAt = now
 
 	states, counts := d.classifyPeers(now, knownDown)
-	d.endRecoveryWithPeers(now)
+	d.endRecoveryIfPeerDid(now)
 	d.updateOwnState(now, counts)
 	d.promoteRecoveredPeers(now, states)
 
@@ -131,12 +131,12 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 	}
 
 	membership := Membership{
-		WitnessReachable:   d.witness == "" || now.Sub(d.peers[d.witness].heardAt) <= witnessTimeout,
+		WitnessReachable:   d.tieBreakerName == "" || now.Sub(d.peers[d.tieBreakerName].heardAt) <= tieBreakerTimeout,
 		SuspectsLocalFault: counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
 	}
 	// The result includes this agent, but not the witness, which announces nothing.
-	states[d.self] = d.ownState
-	delete(states, d.witness)
+	states[d.selfName] = d.ownState
+	delete(states, d.tieBreakerName)
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		membership.Peers = append(membership.Peers, model.Peer{NodeName: name, State: states[name]})
 	}
@@ -145,17 +145,17 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 
 // peerCounts summarizes the peers for the detection of partitions and local faults.
 type peerCounts struct {
-	alive            int  // agents that were heard within peerTimeout, including this one
-	late             int  // alive peers whose last heartbeat is older than half of peerTimeout
-	missing          int  // peers that have timed out, and that neither the API nor their node reports as down
-	witnessOnOurSide bool // the tie-breaking agent is alive, or there is none
+	alive   int  // agents that were heard within peerTimeout, including this one
+	late    int  // alive peers whose last heartbeat is older than half of peerTimeout
+	missing int  // peers that have timed out, and that neither the API nor their node reports as down
+	winsTie bool // the tie-breaking agent is alive, or there is none
 }
 
 // classifyPeers returns the state of every peer, and the counts from which a partition is detected. knownDown tells
 // which nodes the API reports as down.
 func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[string]model.PeerState, peerCounts) {
 	states := map[string]model.PeerState{}
-	counts := peerCounts{alive: 1, witnessOnOurSide: d.witness == ""} // this agent counts as alive
+	counts := peerCounts{alive: 1, winsTie: d.tieBreakerName == ""} // this agent counts as alive
 
 	for name, peer := range d.peers {
 		age := now.Sub(peer.heardAt)
@@ -167,8 +167,8 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 			if age > peerTimeout/2 {
 				counts.late++
 			}
-			if name == d.witness {
-				counts.witnessOnOurSide = true // the witness decides which of two equal halves continues
+			if name == d.tieBreakerName {
+				counts.winsTie = true // the witness decides which of two equal halves continues
 			}
 		case now.Sub(peer.portClosedAt) <= portClosedTTL:
 			// The node answers with ICMP "port unreachable", so it is up and only its agent is gone.
@@ -176,7 +176,7 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 		case knownDown[name]:
 			// The API confirms the failure, so the silence does not suggest a partition.
 			states[name] = model.PeerDead
-		case age > nodeVerdictTimeout:
+		case age > nodeNotReadyDeadline:
 			// The API would have noticed a dead node by now, so only the agent is gone.
 			states[name] = model.PeerStopped
 			counts.missing++
@@ -189,8 +189,8 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 	return states, counts
 }
 
-// endRecoveryWithPeers makes this agent healthy early if a live peer that came back at the same time already is.
-func (d *detector) endRecoveryWithPeers(now time.Time) {
+// endRecoveryIfPeerDid makes this agent healthy early if a live peer that came back at the same time already is.
+func (d *detector) endRecoveryIfPeerDid(now time.Time) {
 	for _, peer := range d.peers {
 		isHealthy := now.Sub(peer.heardAt) <= peerTimeout && peer.state == model.PeerHealthy
 		if isHealthy && d.recoveredTogether(peer) && now.Before(d.healthyAt) {
@@ -201,7 +201,7 @@ func (d *detector) endRecoveryWithPeers(now time.Time) {
 
 // updateOwnState decides whether this agent is partitioned, still recovering, or healthy.
 func (d *detector) updateOwnState(now time.Time, counts peerCounts) {
-	partitioned := counts.alive < counts.missing || (counts.alive == counts.missing && !counts.witnessOnOurSide)
+	partitioned := counts.alive < counts.missing || (counts.alive == counts.missing && !counts.winsTie)
 	switch {
 	case partitioned:
 		d.ownState = model.PeerPartitioned

@@ -81,7 +81,7 @@ func TestWhoHearsNobodyIsCutOffAndNewAfterwards(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
 	s.are(s.pass(time.Second), "a=silent b=silent me=cut")
-	s.are(s.pass(witnessTimeout), "a=silent b=silent me=cut off")
+	s.are(s.pass(tieBreakerTimeout), "a=silent b=silent me=cut off")
 	s.are(s.pass(heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=new")
 	s.are(s.pass(recoveryDelay-2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=new")
 	s.are(s.pass(2*heartbeatInterval, "lan", "a", "b"), "a=fit b=fit me=fit")
@@ -121,7 +121,7 @@ func TestANodeThatStaysReadyHasOnlyLostItsAgent(t *testing.T) {
 	s := begin(t, "lan", "a", "b")
 	s.pass(time.Second, "lan", "a", "b")
 	s.members[1].KnownDown = true
-	s.are(s.pass(nodeVerdictTimeout, "lan"), "a=silent b=silent me=fit")
+	s.are(s.pass(nodeNotReadyDeadline, "lan"), "a=silent b=silent me=fit")
 	s.are(s.pass(heartbeatInterval, "lan"), "a=stopped b=silent me=fit")
 	s.are(s.pass(heartbeatInterval, "lan", "a"), "a=fit b=silent me=fit")
 }
@@ -170,12 +170,13 @@ func TestWhoBecameNewLaterIsFitLater(t *testing.T) {
 func TestAWitnessThatWasNeverMembershipIsMissed(t *testing.T) {
 	s := begin(t, "lan", "a")
 	s.are(s.pass(heartbeatInterval), "me=fit")
-	s.are(s.pass(witnessTimeout+heartbeatInterval), "me=cut off")
+	s.are(s.pass(tieBreakerTimeout+heartbeatInterval), "me=cut off")
 }
 
 func FuzzParse(f *testing.F) {
 	s := newSigner([]byte("secret"))
-	f.Add(message{state: model.PeerNew, session: 1, echo: 2, number: 3, name: "node1"}.marshalSigned(s))
+	f.Add(message{state: model.PeerNew, senderSessionID: 1, receiverSessionID: 2, sequenceNumber: 3,
+		senderName: "node1"}.marshalSigned(s))
 	f.Add([]byte("mnto\x02\x00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if m, ok := parseMessage(b); ok && s.verify(b) != (string(m.marshalSigned(s)) == string(b)) {
@@ -199,7 +200,7 @@ func TestAMessageCountsOnce(t *testing.T) {
 		{1, 8, false, "one that was held back since before the restart"},
 		{2, 2, true, "the next"},
 	} {
-		if got := g.accept(message{session: tt.session, number: tt.number}); got != tt.want {
+		if got := g.accept(message{senderSessionID: tt.session, sequenceNumber: tt.number}); got != tt.want {
 			t.Errorf("%d, %s: accepted %t", i, tt.why, got)
 		}
 	}

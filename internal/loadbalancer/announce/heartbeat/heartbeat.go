@@ -82,12 +82,12 @@ const (
 	// portClosedTTL is how long an ICMP "port unreachable" from a peer's node stays valid. The kernel sends one per
 	// second.
 	portClosedTTL = 3 * time.Second
-	// nodeVerdictTimeout is the time without heartbeats after which the API must know whether the node is dead.
+	// nodeNotReadyDeadline is the time without heartbeats after which the API must know whether the node is dead.
 	// Kubernetes needs 50 s for that by default.
-	nodeVerdictTimeout = 90 * time.Second
-	// witnessTimeout is how long the witness may send no heartbeats before its side of the network counts as unreachable.
+	nodeNotReadyDeadline = 90 * time.Second
+	// tieBreakerTimeout is how long the witness may send no heartbeats before its side of the network counts as unreachable.
 	// A false alarm costs more than an unnecessary address move, so a busy machine gets more time than peerTimeout.
-	witnessTimeout = 3 * time.Second
+	tieBreakerTimeout = 3 * time.Second
 )
 
 // Member is an agent that sends heartbeats.
@@ -134,14 +134,14 @@ type Heartbeat struct {
 	signer         *signer
 	refusedPackets *prometheus.CounterVec
 
-	mu             sync.Mutex
-	now            func() time.Time
-	detector       detector
-	lastReported   Membership
-	paused         bool
-	session        uint64
-	lastNumberSent uint64                  // the number of the last message, including the capability bits
-	replayGuards   map[string]*replayGuard // keyed by member name
+	mu               sync.Mutex
+	now              func() time.Time
+	detector         detector
+	lastReported     Membership
+	paused           bool
+	sessionID        uint64
+	lastSentSequence uint64                  // the number of the last message, including the capability bits
+	replayGuards     map[string]*replayGuard // keyed by member name
 
 	localLinks linkDebouncer
 	sentLinks  linkReport            // zero unless all live peers support link reports
@@ -151,13 +151,13 @@ type Heartbeat struct {
 // New creates a Heartbeat. It sends nothing until Run is called.
 func New(cfg Config) *Heartbeat {
 	return &Heartbeat{
-		cfg:            cfg,
-		signer:         newSigner(cfg.Key),
-		now:            time.Now,
-		session:        newSession(),
-		lastNumberSent: linksBit | electionV2Bit,
-		replayGuards:   map[string]*replayGuard{},
-		peerLinks:      map[string]linkReport{},
+		cfg:              cfg,
+		signer:           newSigner(cfg.Key),
+		now:              time.Now,
+		sessionID:        newSessionID(),
+		lastSentSequence: linkReportsBit | electionV2Bit,
+		replayGuards:     map[string]*replayGuard{},
+		peerLinks:        map[string]linkReport{},
 		refusedPackets: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "minato_heartbeats_refused_total",
 			Help: "Packets at the heartbeat port that were refused because of their format, source or signature, " +
@@ -166,8 +166,8 @@ func New(cfg Config) *Heartbeat {
 	}
 }
 
-// newSession returns a random session ID.
-func newSession() uint64 {
+// newSessionID returns a random session ID.
+func newSessionID() uint64 {
 	var session [8]byte
 	rand.Read(session[:]) // never fails
 	return binary.BigEndian.Uint64(session[:])
@@ -289,7 +289,7 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 		h.mu.Lock()
 		guard := *h.replayGuardFor(member.Name)
 		h.mu.Unlock()
-		h.sendHeartbeat(sender, member.Addr, guard.session, supportsLinks(guard.number))
+		h.sendHeartbeat(sender, member.Addr, guard.sessionID, supportsLinkReports(guard.lastSequence))
 	}
 }
 
@@ -311,18 +311,18 @@ func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membe
 
 // sendHeartbeat sends one message to an agent. echo is that agent's session, and includeLinks adds the state of this
 // node's interfaces. Errors are ignored, because an unreachable agent is expected to miss heartbeats.
-func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, echo uint64, includeLinks bool) {
+func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSessionID uint64, includeLinks bool) {
 	h.mu.Lock()
-	h.lastNumberSent++
+	h.lastSentSequence++
 	msg := message{
-		state:   h.detector.ownState,
-		session: h.session,
-		echo:    echo,
-		number:  h.lastNumberSent,
-		name:    h.cfg.Self.Name,
+		state:             h.detector.ownState,
+		senderSessionID:   h.sessionID,
+		receiverSessionID: receiverSessionID,
+		sequenceNumber:    h.lastSentSequence,
+		senderName:        h.cfg.Self.Name,
 	}
 	if includeLinks {
-		msg.links = h.sentLinks.encoded
+		msg.encodedLinks = h.sentLinks.encoded
 	}
 	h.mu.Unlock()
 
@@ -368,7 +368,7 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 	switch {
 	case !ok:
 		return "format"
-	case from.Port() != Port || !h.isMember(msg.name, from.Addr().Unmap()):
+	case from.Port() != Port || !h.isMember(msg.senderName, from.Addr().Unmap()):
 		return "source"
 	case !h.signer.verify(packet):
 		return "signature"
@@ -377,11 +377,11 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 	// To rule out replays, the message must echo this agent's session and be newer than the sender's last one.
 	h.mu.Lock()
 	paused := h.paused
-	echoesSession := msg.echo == h.session
-	accepted := !paused && echoesSession && h.replayGuardFor(msg.name).accept(msg)
+	echoesSession := msg.receiverSessionID == h.sessionID
+	accepted := !paused && echoesSession && h.replayGuardFor(msg.senderName).accept(msg)
 	if accepted {
-		h.detector.recordHeartbeat(msg.name, msg.state, h.now())
-		h.peerLinks[msg.name] = h.peerLinks[msg.name].withEncoded(msg.links)
+		h.detector.recordHeartbeat(msg.senderName, msg.state, h.now())
+		h.peerLinks[msg.senderName] = h.peerLinks[msg.senderName].decodeIfChanged(msg.encodedLinks)
 	}
 	h.mu.Unlock()
 
@@ -390,7 +390,7 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 	}
 	if !echoesSession {
 		// The peer does not know our session yet, so tell it right away.
-		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.session, supportsLinks(msg.number))
+		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.senderSessionID, supportsLinkReports(msg.sequenceNumber))
 	}
 	return "stale"
 }

@@ -156,7 +156,7 @@ func TestForgedHeartbeatsCountForNothing(t *testing.T) {
 	netnstest.Run(t, b, "ip", "address", "add", "192.0.2.3/24", "dev", "eth0")
 	all = append(all, member("c", "192.0.2.3"))
 	ea := listenTo(t, a, all[0], all, Member{})
-	good := message{session: 1, echo: ea.session, number: 1, name: "b"}
+	good := message{senderSessionID: 1, receiverSessionID: ea.sessionID, sequenceNumber: 1, senderName: "b"}
 	changed := good.marshalSigned(newSigner(key))
 	changed[len(magic)+1] = byte(model.PeerPartitioned)
 	for _, tt := range []struct {
@@ -169,7 +169,7 @@ func TestForgedHeartbeatsCountForNothing(t *testing.T) {
 		{"from another port, as through a NodePort", "192.0.2.2:20000", "source", good.marshalSigned(newSigner(key))},
 		{"from another member's address", "192.0.2.3:10262", "source", good.marshalSigned(newSigner(key))},
 		{"from before the receiver started", "192.0.2.2:10262", "stale",
-			message{session: 1, echo: 7, number: 1, name: "b"}.marshalSigned(newSigner(key))},
+			message{senderSessionID: 1, receiverSessionID: 7, sequenceNumber: 1, senderName: "b"}.marshalSigned(newSigner(key))},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			conn, err := b.ListenPacket(t.Context(), "udp", tt.from)
@@ -189,8 +189,9 @@ func TestARecordedHeartbeatDoesNotKeepAnAgentAlive(t *testing.T) {
 	eb.eventually(t, "a", model.PeerHealthy) // from now on, b knows the session of a
 	eb.stop()
 	// its last
-	recorded := message{session: eb.session, echo: ea.session, number: eb.lastNumberSent,
-		name: "b"}.marshalSigned(newSigner(key))
+	recorded := message{senderSessionID: eb.sessionID, receiverSessionID: ea.sessionID,
+		sequenceNumber: eb.lastSentSequence,
+		senderName:     "b"}.marshalSigned(newSigner(key))
 	ea.eventually(t, "b", model.PeerStopped)
 	conn, err := b.ListenPacket(t.Context(), "udp", "192.0.2.2:10262")
 	if err != nil {

@@ -14,7 +14,8 @@ func FuzzKey(f *testing.F) {
 		f.Add([]byte(key))
 	}
 	f.Fuzz(func(t *testing.T, key []byte) {
-		sealed := message{state: model.PeerHealthy, session: 1, number: 2, name: "node1"}.marshalSigned(newSigner(key))
+		sealed := message{state: model.PeerHealthy, senderSessionID: 1, sequenceNumber: 2,
+			senderName: "node1"}.marshalSigned(newSigner(key))
 		if _, ok := parseMessage(sealed); !ok || !newSigner(key).verify(sealed) || newSigner(append(key, 1)).verify(sealed) {
 			t.Errorf("a message must count with the key %q, and with no other one", key)
 		}

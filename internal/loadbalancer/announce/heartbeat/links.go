@@ -11,8 +11,8 @@ import (
 	"minato/internal/model"
 )
 
-// maxLinksLen limits the size of an encoded link report in bytes, so that a message fits into the minimum MTU of IPv6.
-const maxLinksLen = 900
+// maxLinkReportLen limits the size of an encoded link report in bytes, so that a message fits into the minimum MTU of IPv6.
+const maxLinkReportLen = 900
 
 // linkReport holds the state of a node's interfaces, both decoded and as it is sent in a message. It is zero while no
 // interface is down.
@@ -21,7 +21,7 @@ type linkReport struct {
 	links   *model.LANInterfaces
 }
 
-// encodeLinks encodes the interfaces as JSON, or returns "" if none is down. If the result would exceed maxLinksLen, it
+// encodeLinks encodes the interfaces as JSON, or returns "" if none is down. If the result would exceed maxLinkReportLen, it
 // omits interfaces, in an order that never makes a working subnet appear to be down.
 func encodeLinks(links model.LANInterfaces) string {
 	if !slices.ContainsFunc(links, func(link model.LANInterface) bool { return link.Down }) {
@@ -44,16 +44,16 @@ func encodeLinks(links model.LANInterfaces) string {
 	})
 	for {
 		encoded, _ := json.Marshal(links) // cannot fail for these types
-		if len(encoded) <= maxLinksLen {
+		if len(encoded) <= maxLinkReportLen {
 			return string(encoded)
 		}
 		links = links[:len(links)-1]
 	}
 }
 
-// withEncoded decodes a link report. If the encoding is unchanged it returns r itself, so that the links pointer stays
+// decodeIfChanged decodes a link report. If the encoding is unchanged it returns r itself, so that the links pointer stays
 // the same and no new snapshot is triggered.
-func (r linkReport) withEncoded(encoded string) linkReport {
+func (r linkReport) decodeIfChanged(encoded string) linkReport {
 	if encoded == r.encoded {
 		return r
 	}
@@ -114,7 +114,7 @@ func (d *linkDebouncer) currentReport(now time.Time) linkReport {
 		}
 	}
 
-	d.report = d.report.withEncoded(encodeLinks(links))
+	d.report = d.report.decodeIfChanged(encodeLinks(links))
 	d.reportStale = false
 	return d.report
 }
@@ -137,7 +137,7 @@ func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 		case peer.State < model.PeerDead:
 			peers[i].Interfaces = h.peerLinks[peer.NodeName].links
 			numAlive++
-			if supportsLinks(h.replayGuardFor(peer.NodeName).number) {
+			if supportsLinkReports(h.replayGuardFor(peer.NodeName).lastSequence) {
 				numSupporting++
 			}
 		}

@@ -24,14 +24,15 @@ func TestLinksAreSentOnlyWhileNoOlderAgentIsHeard(t *testing.T) {
 	all := []Member{{Name: "self", Addr: at(1)}, {Name: "new", Addr: at(2)}, {Name: "old", Addr: at(3)}}
 	h, now, out := New(Config{Self: all[0], Members: func() []Member { return all }}), time.Now(), postbox{}
 	h.now, h.detector = func() time.Time { return now }, newDetector("self", "", now)
-	numbers := map[string]uint64{"new": linksBit}
+	numbers := map[string]uint64{"new": linkReportsBit}
 	expect := func(when string, during time.Duration, versions string, heard ...Member) {
 		t.Helper()
 		for range during / heartbeatInterval {
 			now = now.Add(heartbeatInterval)
 			for _, m := range heard {
 				numbers[m.Name]++
-				packet := message{session: 1, echo: h.session, number: numbers[m.Name], name: m.Name}.marshalSigned(h.signer)
+				packet := message{senderSessionID: 1, receiverSessionID: h.sessionID,
+					sequenceNumber: numbers[m.Name], senderName: m.Name}.marshalSigned(h.signer)
 				h.handlePacket(out, packet, netip.AddrPortFrom(m.Addr, Port))
 			}
 			h.runRound(new(net.UDPConn), out)
@@ -57,14 +58,14 @@ func TestAMessageWithManyLinksKeepsTheOneThatIsDown(t *testing.T) {
 		links = append(links, model.LANInterface{Name: fmt.Sprint("vlan", i), Down: i == 199,
 			Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", i))}})
 	}
-	m, ok := parseMessage(message{name: strings.Repeat("n", maxNameLen),
-		links: encodeLinks(links)}.marshalSigned(newSigner(nil)))
-	if got := (linkReport{}).withEncoded(m.links).links.DownInterface(netip.MustParseAddr("10.199.0.1"),
+	m, ok := parseMessage(message{senderName: strings.Repeat("n", maxNameLen),
+		encodedLinks: encodeLinks(links)}.marshalSigned(newSigner(nil)))
+	if got := (linkReport{}).decodeIfChanged(m.encodedLinks).links.DownInterface(netip.MustParseAddr("10.199.0.1"),
 		nil); got != "vlan199" || !ok {
 		t.Errorf("got %q, %t", got, ok)
 	}
 	text := encodeLinks(append(links, model.LANInterface{Name: "spare", Networks: links[199].Networks}))
-	if got := (linkReport{}).withEncoded(text).links.DownInterface(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
+	if got := (linkReport{}).decodeIfChanged(text).links.DownInterface(netip.MustParseAddr("10.199.0.1"), nil); got != "" {
 		t.Errorf("with a spare link, got %q", got)
 	}
 }

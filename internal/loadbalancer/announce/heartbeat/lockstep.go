@@ -23,7 +23,7 @@ func RunInLockstep(ctx context.Context, heartbeats ...*Heartbeat) error {
 	start := time.Now()
 	now := func() time.Time { return start.Add(time.Duration(rounds.Load()) * heartbeatInterval) }
 
-	var agents []polledAgent
+	var agents []nonBlockingAgent
 	for _, h := range heartbeats {
 		conn, err := h.openSocket(ctx, now)
 		if err != nil {
@@ -35,7 +35,7 @@ func RunInLockstep(ctx context.Context, heartbeats ...*Heartbeat) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", h.cfg.Self.Name, err)
 		}
-		agents = append(agents, polledAgent{Heartbeat: h, conn: conn, raw: raw})
+		agents = append(agents, nonBlockingAgent{Heartbeat: h, conn: conn, raw: raw})
 	}
 
 	ticker := time.NewTicker(heartbeatInterval)
@@ -64,8 +64,8 @@ func RunInLockstep(ctx context.Context, heartbeats ...*Heartbeat) error {
 	}
 }
 
-// polledAgent is a Heartbeat with non-blocking socket I/O. Blocking would delay all other agents in the process.
-type polledAgent struct {
+// nonBlockingAgent is a Heartbeat with non-blocking socket I/O. Blocking would delay all other agents in the process.
+type nonBlockingAgent struct {
 	*Heartbeat
 	conn *net.UDPConn
 	raw  syscall.RawConn
@@ -73,7 +73,7 @@ type polledAgent struct {
 
 // WriteToUDPAddrPort sends a packet without blocking. It fails if the send buffer is full, which can happen on a
 // partitioned node.
-func (a polledAgent) WriteToUDPAddrPort(packet []byte, to netip.AddrPort) (n int, err error) {
+func (a nonBlockingAgent) WriteToUDPAddrPort(packet []byte, to netip.AddrPort) (n int, err error) {
 	_, addr := netns.Sockaddr(to)
 	controlErr := a.raw.Control(func(fd uintptr) {
 		n, err = unix.SendmsgN(int(fd), packet, nil, addr, unix.MSG_DONTWAIT)
@@ -82,7 +82,7 @@ func (a polledAgent) WriteToUDPAddrPort(packet []byte, to netip.AddrPort) (n int
 }
 
 // receivePending handles the packets that are waiting on the socket, without blocking.
-func (a polledAgent) receivePending(buf []byte) {
+func (a nonBlockingAgent) receivePending(buf []byte) {
 	const maxPackets = 1024 // lets the round finish during a flood
 
 	// Control fails only after the socket is closed.

@@ -13,12 +13,12 @@ import (
 
 // message is one heartbeat. The package documentation describes the wire format.
 type message struct {
-	state   model.PeerState
-	session uint64 // the sender's session
-	echo    uint64 // the receiver's session, as far as the sender knows it; 0 if unknown
-	number  uint64 // a sequence number; its highest bits are capability bits
-	name    string
-	links   string // an encoded linkReport
+	state             model.PeerState
+	senderSessionID   uint64 // the sender's session
+	receiverSessionID uint64 // the receiver's session, as far as the sender knows it; 0 if unknown
+	sequenceNumber    uint64 // a sequence number; its highest bits are capability bits
+	senderName        string
+	encodedLinks      string // an encoded linkReport
 }
 
 const (
@@ -30,35 +30,35 @@ const (
 	stateOffset   = versionOffset + 1
 	headerLen     = len(magic) + 2 + 3*8
 	maxNameLen    = 253 // the longest valid Node name
-	maxMessageLen = headerLen + maxNameLen + 1 + maxLinksLen + sha256.Size
+	maxMessageLen = headerLen + maxNameLen + 1 + maxLinkReportLen + sha256.Size
 )
 
 // Capability bits in the message number. Agents that know only version 2 count from 0, and so set none of them.
 const (
-	linksBit        = 1 << 63 // the sender understands versionWithLinks
+	linkReportsBit  = 1 << 63 // the sender understands versionWithLinks
 	dsrBit          = 1 << 62 // see model.Peer.SupportsDSR
 	electionV2Bit   = 1 << 61 // see model.Peer.ElectionV2
 	seenAllPeersBit = 1 << 60 // see model.Peer.SeenAllPeers
 )
 
-// supportsLinks reports whether the agent that sent the given message number understands link reports.
-func supportsLinks(number uint64) bool { return number&linksBit != 0 }
+// supportsLinkReports reports whether the agent that sent the given message number understands link reports.
+func supportsLinkReports(number uint64) bool { return number&linkReportsBit != 0 }
 
 // marshalSigned encodes the message and appends its signature.
 func (m message) marshalSigned(s *signer) []byte {
-	b := make([]byte, 0, headerLen+len(m.name)+1+len(m.links)+sha256.Size)
+	b := make([]byte, 0, headerLen+len(m.senderName)+1+len(m.encodedLinks)+sha256.Size)
 	b = append(b, magic...)
 	b = append(b, version, byte(m.state))
-	b = binary.BigEndian.AppendUint64(b, m.session)
-	b = binary.BigEndian.AppendUint64(b, m.echo)
-	b = binary.BigEndian.AppendUint64(b, m.number)
-	b = append(b, m.name...)
+	b = binary.BigEndian.AppendUint64(b, m.senderSessionID)
+	b = binary.BigEndian.AppendUint64(b, m.receiverSessionID)
+	b = binary.BigEndian.AppendUint64(b, m.sequenceNumber)
+	b = append(b, m.senderName...)
 
 	// A link report follows the name after a zero byte, and needs the newer version.
-	if m.links != "" {
+	if m.encodedLinks != "" {
 		b[versionOffset] = versionWithLinks
 		b = append(b, 0)
-		b = append(b, m.links...)
+		b = append(b, m.encodedLinks...)
 	}
 	return append(b, s.sign(b)...)
 }
@@ -71,11 +71,11 @@ func parseMessage(b []byte) (msg message, ok bool) {
 
 	numbers := b[stateOffset+1:]
 	msg = message{
-		state:   model.PeerState(b[stateOffset]),
-		session: binary.BigEndian.Uint64(numbers),
-		echo:    binary.BigEndian.Uint64(numbers[8:]),
-		number:  binary.BigEndian.Uint64(numbers[16:]),
-		name:    string(b[headerLen : len(b)-sha256.Size]),
+		state:             model.PeerState(b[stateOffset]),
+		senderSessionID:   binary.BigEndian.Uint64(numbers),
+		receiverSessionID: binary.BigEndian.Uint64(numbers[8:]),
+		sequenceNumber:    binary.BigEndian.Uint64(numbers[16:]),
+		senderName:        string(b[headerLen : len(b)-sha256.Size]),
 	}
 
 	// An unknown version leaves ok false. In the newer version, a zero byte and a link report follow the name.
@@ -83,10 +83,10 @@ func parseMessage(b []byte) (msg message, ok bool) {
 	case version:
 		ok = true
 	case versionWithLinks:
-		msg.name, msg.links, ok = strings.Cut(msg.name, "\x00")
+		msg.senderName, msg.encodedLinks, ok = strings.Cut(msg.senderName, "\x00")
 	}
 	// An agent never reports itself as dead or stopped, the states after PeerPartitioned.
-	return msg, ok && len(msg.name) <= maxNameLen && msg.state <= model.PeerPartitioned
+	return msg, ok && len(msg.senderName) <= maxNameLen && msg.state <= model.PeerPartitioned
 }
 
 // signer signs and verifies messages with the key that all agents share. It is safe for concurrent use. It reuses one
@@ -116,22 +116,22 @@ func (s *signer) verify(packet []byte) bool {
 
 // replayGuard protects against replay attacks by tracking the session and the last message number of one peer.
 type replayGuard struct {
-	session       uint64          // the peer's current session; 0 before its first message
-	number        uint64          // the number of the peer's last accepted message
+	sessionID     uint64          // the peer's current session; 0 before its first message
+	lastSequence  uint64          // the number of the peer's last accepted message
 	endedSessions map[uint64]bool // the peer's earlier sessions
 }
 
 // accept reports whether a message is fresh, and records it if so. The caller must have checked that the message echoes
 // this agent's session.
 func (g *replayGuard) accept(msg message) bool {
-	if msg.session == g.session {
-		if msg.number <= g.number {
+	if msg.senderSessionID == g.sessionID {
+		if msg.sequenceNumber <= g.lastSequence {
 			return false
 		}
-		g.number = msg.number
+		g.lastSequence = msg.sequenceNumber
 		return true
 	}
-	if g.endedSessions[msg.session] {
+	if g.endedSessions[msg.senderSessionID] {
 		return false
 	}
 
@@ -139,8 +139,8 @@ func (g *replayGuard) accept(msg message) bool {
 	if g.endedSessions == nil {
 		g.endedSessions = map[uint64]bool{}
 	}
-	g.endedSessions[g.session] = true
-	g.session = msg.session
-	g.number = msg.number
+	g.endedSessions[g.sessionID] = true
+	g.sessionID = msg.senderSessionID
+	g.lastSequence = msg.sequenceNumber
 	return true
 }

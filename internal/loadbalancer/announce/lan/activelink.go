@@ -22,7 +22,7 @@ type activeLink struct {
 // linkTransport is the open Transport of an activeLink.
 type linkTransport struct {
 	Transport
-	fail context.CancelCauseFunc // closes the Transport, after which the interface is reopened
+	closeWithError context.CancelCauseFunc // closes the Transport, after which the interface is reopened
 }
 
 // Run announces addresses and answers requests on the node's interfaces, as these come and go. It returns nil when ctx
@@ -128,9 +128,9 @@ func (s *Speaker) serveLink(ctx context.Context, active *activeLink, link Link) 
 		return err
 	}
 
-	// fail ends this attempt. It is called when receiving fails, and by announceDue when sending fails.
+	// fail ends this attempt. It is called when receiving fails, and by announceDueAddrs when sending fails.
 	ctx, fail := context.WithCancelCause(ctx)
-	s.setTransport(active, &linkTransport{Transport: transport, fail: fail}, nil)
+	s.setTransport(active, &linkTransport{Transport: transport, closeWithError: fail}, nil)
 
 	var wg sync.WaitGroup
 	wg.Go(func() { fail(s.answerRequests(active, transport)) })

@@ -21,11 +21,11 @@ const (
 
 // claimant is another machine that claims one of the addresses that this node announces.
 type claimant struct {
-	mac          MAC
-	firstClaimAt time.Time
-	lastClaimAt  time.Time
-	reported     bool      // the claim has been reported as a conflict
-	defendedAt   time.Time // when an announcement was last scheduled in response to a claim
+	mac              MAC
+	firstClaimAt     time.Time
+	lastClaimAt      time.Time
+	conflictReported bool      // the claim has been reported as a conflict
+	defendedAt       time.Time // when an announcement was last scheduled in response to a claim
 }
 
 // handleClaim processes a packet in which the machine at mac uses addr as its own address. It defends the address, and
@@ -62,14 +62,14 @@ func (s *Speaker) handleClaim(link *activeLink, addr netip.Addr, mac MAC, now ti
 	}
 
 	// Report a conflict once, and only if the claims persist and come from outside the cluster.
-	if c.reported || c.isNew(now) {
+	if c.conflictReported || c.isUnconfirmed(now) {
 		return
 	}
 	if s.cfg.IsNodeMAC != nil && s.cfg.IsNodeMAC(mac[:]) {
 		return
 	}
 
-	c.reported = true
+	c.conflictReported = true
 	s.cfg.Log.Warn("another machine uses a load balancer address",
 		"address", addr, "machine", net.HardwareAddr(mac[:]).String())
 	if planned := s.plan.Lookup(addr); planned != nil {
@@ -82,14 +82,14 @@ func (s *Speaker) isOwnMAC(mac MAC) bool {
 	return slices.ContainsFunc(s.activeLinks, func(link *activeLink) bool { return link.MAC == mac })
 }
 
-// isNew reports whether the first claim is so recent that it may come from a node to which the address is moving.
-func (c *claimant) isNew(now time.Time) bool {
+// isUnconfirmed reports whether the first claim is so recent that it may come from a node to which the address is moving.
+func (c *claimant) isUnconfirmed(now time.Time) bool {
 	return now.Sub(c.firstClaimAt) < conflictConfirmDelay
 }
 
 // isActiveConflict reports whether the claim has been reported as a conflict and has not expired since.
 func (c *claimant) isActiveConflict() bool {
-	return c.reported && time.Since(c.lastClaimAt) <= claimTTL
+	return c.conflictReported && time.Since(c.lastClaimAt) <= claimTTL
 }
 
 func (c *claimant) conflictMessage(addr netip.Addr) string {

@@ -110,12 +110,12 @@ func (s *Speaker) selectLinksAndWarn(addr netip.Addr, state *addrState) []*activ
 		s.cfg.Log.Warn("a load balancer address is not announced", "address", addr, "reason", text)
 		s.cfg.OnMissingInterface(planned.Services, text)
 	}
-	if outsideSubnets && !state.outsideSubnets {
+	if outsideSubnets && !state.isOutsideSubnets {
 		s.cfg.OnOutsideSubnet(planned.Services, s.outsideSubnetMessage(addr))
 	}
 
 	state.hasNoLink = hasNoLink
-	state.outsideSubnets = outsideSubnets
+	state.isOutsideSubnets = outsideSubnets
 	return links
 }
 

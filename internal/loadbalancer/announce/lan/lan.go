@@ -110,16 +110,16 @@ type Speaker struct {
 	cfg             Config
 	scheduleChanged wake.Signal // wakes announceLoop after nextDueAt has changed
 
-	mu           sync.Mutex
-	plan         *announce.Plan
-	pendingAddrs map[netip.Addr]bool // addresses that are planned for this node, but wait for Publish
-	peers        []model.Peer        // the peers at the time of the last Publish
-	addrs        map[netip.Addr]*addrState
-	nextDueAt    time.Time // no announcement is due before this time
-	activeLinks  []*activeLink
-	linkStates   model.LANInterfaces // all interfaces, including those that are down
-	linksListed  bool                // the interfaces have been listed at least once
-	muted        bool
+	mu                 sync.Mutex
+	plan               *announce.Plan
+	pendingAddrs       map[netip.Addr]bool // addresses that are planned for this node, but wait for Publish
+	lastPublishedPeers []model.Peer        // the peers at the time of the last Publish
+	addrs              map[netip.Addr]*addrState
+	nextDueAt          time.Time // no announcement is due before this time
+	activeLinks        []*activeLink
+	linkStates         model.LANInterfaces // all interfaces, including those that are down
+	linksListed        bool                // the interfaces have been listed at least once
+	muted              bool
 
 	// announceMu is held while due addresses are announced. Publish holds it throughout, so that Publish itself announces
 	// its new addresses and sees any error.
@@ -128,12 +128,12 @@ type Speaker struct {
 
 // addrState is the state of an address that this node announces, or still answers for during a handover.
 type addrState struct {
-	announceCount  int       // the number of announcements sent so far
-	announceAt     time.Time // when the next announcement is due
-	handoverEndsAt time.Time // when the handover to another node ends; zero while this node owns the address
-	claimant       claimant  // the last other machine that claimed the address
-	hasNoLink      bool      // no interface is allowed to announce the address
-	outsideSubnets bool      // the address is not in the subnet of any interface
+	announceCount    int       // the number of announcements sent so far
+	announceAt       time.Time // when the next announcement is due
+	handoverEndsAt   time.Time // when the handover to another node ends; zero while this node owns the address
+	claimant         claimant  // the last other machine that claimed the address
+	hasNoLink        bool      // no interface is allowed to announce the address
+	isOutsideSubnets bool      // the address is not in the subnet of any interface
 }
 
 // isHandingOver reports whether the address has moved to another node.
@@ -243,7 +243,7 @@ func (s *Speaker) releaseAddr(addr netip.Addr, planned *announce.Announcement) {
 
 	// A claim within the last second is assumed to come from the address's new node.
 	canForward := planned != nil && planned.CanForward(s.cfg.Node)
-	newNodeHasAnnounced := state.claimant.isNew(time.Now())
+	newNodeHasAnnounced := state.claimant.isUnconfirmed(time.Now())
 	switch {
 	case !canForward || newNodeHasAnnounced:
 		delete(s.addrs, addr)
@@ -270,7 +270,7 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	}
 
 	defer s.scheduleChanged.Notify()
-	_, err = s.announceDue()
+	_, err = s.announceDueAddrs()
 	return err
 }
 
@@ -288,8 +288,8 @@ func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
 	}
 
 	// A change of peers may be the end of a network partition, during which some machines have missed announcements.
-	if !slices.Equal(s.peers, next.Peers) {
-		s.peers = next.Peers
+	if !slices.Equal(s.lastPublishedPeers, next.Peers) {
+		s.lastPublishedPeers = next.Peers
 		s.reannounceAll()
 	}
 
@@ -328,7 +328,7 @@ func (s *Speaker) IsAnnounced(addr netip.Addr) bool {
 	if state.isHandingOver() && !now.Before(state.handoverEndsAt) {
 		return false
 	}
-	return !state.claimant.isNew(now) && !s.isPlanStale()
+	return !state.claimant.isUnconfirmed(now) && !s.isPlanStale()
 }
 
 // isPlanStale reports whether the plan was computed before this process stalled. Announcing by such a plan would take
@@ -382,22 +382,22 @@ func (s *Speaker) announceLoop(ctx context.Context) {
 		}
 
 		s.announceMu.Lock()
-		wait, _ := s.announceDue() // the goroutine of the failed link logs the error
+		wait, _ := s.announceDueAddrs() // the goroutine of the failed link logs the error
 		s.announceMu.Unlock()
 		timer.Reset(wait)
 	}
 }
 
-// announceDue announces the addresses that are due, and returns how long to wait until the next one is. A link that
+// announceDueAddrs announces the addresses that are due, and returns how long to wait until the next one is. A link that
 // fails is reopened, which makes all addresses due again. An error is returned only if every link that was used has
 // failed. The caller must hold s.announceMu.
-func (s *Speaker) announceDue() (wait time.Duration, err error) {
+func (s *Speaker) announceDueAddrs() (wait time.Duration, err error) {
 	addrsByLink, wait := s.takeDueAddrs(time.Now())
 
 	anySucceeded := false
 	for transport, addrs := range addrsByLink {
 		if linkErr := announceAll(transport, addrs); linkErr != nil {
-			transport.fail(linkErr)
+			transport.closeWithError(linkErr)
 			err = errors.Join(err, linkErr)
 		} else {
 			anySucceeded = true

@@ -81,9 +81,9 @@ type EgressPath struct {
 	checkMu     sync.Mutex // serializes checks and guards portSources
 	portSources []func() []netip.AddrPort
 
-	mu           sync.Mutex // guards the fields below
-	advertiseDSR bool       // AdvertiseDSRSupport has been called
-	obstacles    *Obstacles
+	mu         sync.Mutex // guards the fields below
+	isDSRReady bool       // AdvertiseDSRSupport has been called
+	obstacles  *Obstacles
 }
 
 // New returns an EgressPath. It reports no obstacles until its first check.
@@ -122,14 +122,14 @@ func (p *EgressPath) RequestCheck() { p.checkRequested.Notify() }
 func (p *EgressPath) AdvertiseDSRSupport() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.advertiseDSR = true
+	p.isDSRReady = true
 	p.publishDSRSupportLocked()
 }
 
 // publishDSRSupportLocked tells the other nodes whether this node supports DSR now. The caller must hold p.mu.
 func (p *EgressPath) publishDSRSupportLocked() {
 	if p.cfg.SetSupportsDSR != nil {
-		p.cfg.SetSupportsDSR(p.advertiseDSR && p.obstacles.NodeWide == "")
+		p.cfg.SetSupportsDSR(p.isDSRReady && p.obstacles.NodeWide == "")
 	}
 }
 
@@ -201,7 +201,7 @@ func (p *EgressPath) Check() (inUse bool) {
 		return false
 	}
 
-	obstacles, err := p.prepareAndProbe(ports)
+	obstacles, err := p.findObstacles(ports)
 	if err != nil {
 		p.cfg.Log.Warn("cannot check whether packets can be passed to other nodes", "error", err)
 		return true
@@ -211,9 +211,9 @@ func (p *EgressPath) Check() (inUse bool) {
 	return true
 }
 
-// prepareAndProbe finds the obstacles for packets to the given ports in two steps. It probes the firewall in each IP
+// findObstacles finds the obstacles for packets to the given ports in two steps. It probes the firewall in each IP
 // family. It then installs the workaround for the fq qdisc, which is an obstacle only if the kernel cannot do that.
-func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, error) {
+func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, err
 	var usedLinks []lan.Link
 	for _, ipv6 := range []bool{false, true} {
 		nodeAddr := p.cfg.Node.Addr(ipv6)
-		ports := samplePorts(allPorts, nodeAddr.Is6())
+		ports := selectPortsToProbe(allPorts, nodeAddr.Is6())
 		i := slices.IndexFunc(links, func(l lan.Link) bool { return l.HasAddr(nodeAddr) })
 		if i < 0 || len(ports) == 0 {
 			continue // no packets of this IP family are passed on
@@ -257,9 +257,9 @@ func (p *EgressPath) prepareAndProbe(allPorts []netip.AddrPort) (*Obstacles, err
 	return obstacles, err
 }
 
-// samplePorts returns one address of the IP family for each distinct port number. It returns at most maxProbes
+// selectPortsToProbe returns one address of the IP family for each distinct port number. It returns at most maxProbes
 // addresses, starting with the lowest port.
-func samplePorts(ports []netip.AddrPort, ipv6 bool) []netip.AddrPort {
+func selectPortsToProbe(ports []netip.AddrPort, ipv6 bool) []netip.AddrPort {
 	samples := slices.DeleteFunc(slices.Clone(ports), func(p netip.AddrPort) bool { return p.Addr().Is6() != ipv6 })
 	slices.SortFunc(samples, func(a, b netip.AddrPort) int {
 		return cmp.Or(cmp.Compare(a.Port(), b.Port()), a.Compare(b))

@@ -124,16 +124,16 @@ func linksWithFQ(links []lan.Link) (fqLinks []lan.Link, err error) {
 	}
 
 	for _, link := range links {
-		if slices.ContainsFunc(linkStack(link.Index, allLinks), func(index int) bool { return hasFQ[index] }) {
+		if slices.ContainsFunc(linkAndLowerLinks(link.Index, allLinks), func(index int) bool { return hasFQ[index] }) {
 			fqLinks = append(fqLinks, link)
 		}
 	}
 	return fqLinks, nil
 }
 
-// linkStack returns the index of an interface, followed by the indexes of all its lower interfaces: the ports of
+// linkAndLowerLinks returns the index of an interface, followed by the indexes of all its lower interfaces: the ports of
 // bridges and bonds, and the parents of VLANs.
-func linkStack(index int, links []netlink.Link) []int {
+func linkAndLowerLinks(index int, links []netlink.Link) []int {
 	stack := []int{index}
 	add := func(lower int) {
 		if !slices.Contains(stack, lower) {

@@ -12,17 +12,17 @@ import (
 	"minato/internal/model"
 )
 
-// maxHistory is the maximum number of nodes that are tried for a connection, including the current announcer. The TTL
+// maxAnnouncerHistory is the maximum number of nodes that are tried for a connection, including the current announcer. The TTL
 // has no room for more hops.
-const maxHistory = 4
+const maxAnnouncerHistory = 4
 
 // movedAddress is the state of a load balancer address that has moved between nodes.
 type movedAddress struct {
-	history     history
-	guessedNode string           // a node in history that was guessed, and never observed as the announcer
-	order       []string         // the result of history.relayOrder
-	settlesAt   time.Time        // when all nodes are expected to agree on order
-	tcpPorts    []netip.AddrPort // nil unless history has at least two nodes
+	history          announcerHistory
+	guessedAnnouncer string           // a node in history that was guessed, and never observed as the announcer
+	relayOrder       []string         // the result of history.relayOrder
+	convergedAt      time.Time        // when all nodes are expected to agree on order
+	tcpPorts         []netip.AddrPort // nil unless history has at least two nodes
 }
 
 // updateHistory records the current announcer, and removes the nodes that can no longer hold connections. expiredNodes
@@ -30,14 +30,14 @@ type movedAddress struct {
 func (m *movedAddress) updateHistory(snapshot *model.Snapshot, announcement *announce.Announcement,
 	expiredNodes []string) {
 	// Once the guessed node really announces the address, it is no longer a guess.
-	if announcement.Node == m.guessedNode {
-		m.guessedNode = ""
+	if announcement.Node == m.guessedAnnouncer {
+		m.guessedAnnouncer = ""
 	}
 
 	m.history = slices.DeleteFunc(m.history, func(name string) bool {
 		// If the guess was wrong, the node may have no rules to return a packet. It then needs an endpoint of its own to
 		// reset the connection.
-		if name == m.guessedNode && !announcement.HasEndpointForNode(name) {
+		if name == m.guessedAnnouncer && !announcement.HasEndpointForNode(name) {
 			return true
 		}
 
@@ -51,21 +51,21 @@ func (m *movedAddress) updateHistory(snapshot *model.Snapshot, announcement *ann
 	}
 }
 
-// history lists the nodes that have announced an address, most recent first. Each node builds its own history from the
+// announcerHistory lists the nodes that have announced an address, most recent first. Each node builds its own history from the
 // moves that it observes, so a node that has rebooted does not know the older announcers.
-type history []string
+type announcerHistory []string
 
-// withAnnouncer returns the history with announcer moved to the front, truncated to maxHistory. It may modify h.
-func (h history) withAnnouncer(announcer string) history {
+// withAnnouncer returns the history with announcer moved to the front, truncated to maxAnnouncerHistory. It may modify h.
+func (h announcerHistory) withAnnouncer(announcer string) announcerHistory {
 	earlier := slices.DeleteFunc(h, func(node string) bool { return node == announcer })
-	earlier = earlier[:min(len(earlier), maxHistory-1)]
-	return append(history{announcer}, earlier...)
+	earlier = earlier[:min(len(earlier), maxAnnouncerHistory-1)]
+	return append(announcerHistory{announcer}, earlier...)
 }
 
 // relayOrder returns the nodes in the order in which they are tried for a connection. The current announcer stays
 // first. Nodes that may have missed a move come later. Suspect nodes come last, because packets would not reach the
 // nodes behind a dead one.
-func (h history) relayOrder(peers []model.Peer, suspects suspectNodes) []string {
+func (h announcerHistory) relayOrder(peers []model.Peer, suspects suspectNodes) []string {
 	penalty := func(node string) int {
 		if _, isSuspect := suspects[node]; isSuspect {
 			return 3
@@ -96,17 +96,17 @@ func peerState(peers []model.Peer, node string) model.PeerState {
 
 // historyFromElements restores the list of an address's announcers from the set elements that the previous process has
 // left. self is the name of this node.
-func historyFromElements(elements []element, self string, nodesByAddr map[netip.Addr]string) history {
-	stored := make(history, maxHistory)
-	var legacy history // earlier releases stored only the last move
+func historyFromElements(elements []element, self string, nodesByAddr map[netip.Addr]string) announcerHistory {
+	stored := make(announcerHistory, maxAnnouncerHistory)
+	var legacy announcerHistory // earlier releases stored only the last move
 	for _, e := range elements {
 		switch {
-		case e.set == setAnnouncers && e.number < maxHistory:
-			stored[e.number] = nodesByAddr[e.node]
-		case e.set == setBefore:
-			legacy = history{self, nodesByAddr[e.node]}
-		case e.set == setNow:
-			legacy = history{nodesByAddr[e.node], self}
+		case e.setName == historyMap && e.portOrIndex < maxAnnouncerHistory:
+			stored[e.portOrIndex] = nodesByAddr[e.nodeAddr]
+		case e.setName == nextNodeMap:
+			legacy = announcerHistory{self, nodesByAddr[e.nodeAddr]}
+		case e.setName == udpAnnouncerMap:
+			legacy = announcerHistory{nodesByAddr[e.nodeAddr], self}
 		}
 	}
 
@@ -121,9 +121,9 @@ func historyFromElements(elements []element, self string, nodesByAddr map[netip.
 // suspectNodes maps each other node that may be dead to the time when it became suspect.
 type suspectNodes map[string]time.Time
 
-// withSnapshot returns the nodes that are suspect in the given snapshot. It also returns the nodes in s that have been
+// recompute returns the nodes that are suspect in the given snapshot. It also returns the nodes in s that have been
 // suspect for model.StallGracePeriod or longer. These may have rebooted, even if their heartbeats have resumed.
-func (s suspectNodes) withSnapshot(snapshot *model.Snapshot, self string,
+func (s suspectNodes) recompute(snapshot *model.Snapshot, self string,
 	now time.Time) (suspects suspectNodes, expired []string) {
 	for node, since := range s {
 		if now.Sub(since) >= model.StallGracePeriod {

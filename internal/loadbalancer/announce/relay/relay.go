@@ -73,8 +73,8 @@ type Relay struct {
 	mu                 sync.Mutex
 	tables             *tables
 	plan               *announce.Plan
-	moved              map[netip.Addr]*movedAddress
-	suspects           suspectNodes
+	movedAddrs         map[netip.Addr]*movedAddress
+	suspectNodes       suspectNodes
 	obstacles          *pass.Obstacles // the result of cfg.Path.Obstacles at the time of the last snapshot
 	hasInheritedTables bool            // no snapshot has been planned yet, so the tables are the previous process's
 }
@@ -91,7 +91,7 @@ func New(cfg Config) (*Relay, error) {
 		now:                time.Now,
 		tables:             newTables(conn),
 		plan:               &announce.Plan{},
-		moved:              map[netip.Addr]*movedAddress{},
+		movedAddrs:         map[netip.Addr]*movedAddress{},
 		hasInheritedTables: true,
 	}
 	cfg.Path.AddPortSource(r.relayedPorts)
@@ -116,7 +116,7 @@ func (r *Relay) relayedPorts() []netip.AddrPort {
 	defer r.mu.Unlock()
 
 	var ports []netip.AddrPort
-	for _, moved := range r.moved {
+	for _, moved := range r.movedAddrs {
 		ports = append(ports, moved.tcpPorts...)
 	}
 	return ports
@@ -157,13 +157,13 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 	changed := map[netip.Addr]bool{}
 	plan.Diff(r.plan, func(addr netip.Addr, old, current *announce.Announcement) {
 		hasMoved := old != nil && current != nil && old.Node != "" && old.Node != current.Node
-		if hasMoved && r.moved[addr] == nil {
-			r.moved[addr] = &movedAddress{history: history{old.Node}}
+		if hasMoved && r.movedAddrs[addr] == nil {
+			r.movedAddrs[addr] = &movedAddress{history: announcerHistory{old.Node}}
 		}
 		if coldStart && current != nil && current.Node == r.cfg.Node {
 			r.guessLastAnnouncer(current)
 		}
-		if r.moved[addr] != nil {
+		if r.movedAddrs[addr] != nil {
 			changed[addr] = true
 		}
 	})
@@ -171,8 +171,8 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 	// A change of nodes or obstacles can affect every moved address.
 	var expiredNodes []string
 	if plan.NodesChanged() || obstacles != r.obstacles {
-		r.suspects, expiredNodes = r.suspects.withSnapshot(next, r.cfg.Node, r.now())
-		for addr := range r.moved {
+		r.suspectNodes, expiredNodes = r.suspectNodes.recompute(next, r.cfg.Node, r.now())
+		for addr := range r.movedAddrs {
 			changed[addr] = true
 		}
 	}
@@ -195,17 +195,17 @@ func (r *Relay) guessLastAnnouncer(announcement *announce.Announcement) {
 		return
 	}
 
-	moved := cmp.Or(r.moved[announcement.Addr], &movedAddress{})
+	moved := cmp.Or(r.movedAddrs[announcement.Addr], &movedAddress{})
 	if !slices.Contains(moved.history, runnerUp) {
-		moved.guessedNode = runnerUp
+		moved.guessedAnnouncer = runnerUp
 	}
 	moved.history = moved.history.withAnnouncer(runnerUp)
-	r.moved[announcement.Addr] = moved
+	r.movedAddrs[announcement.Addr] = moved
 }
 
 // restoreHistories rebuilds the history of each address from the set elements that the previous process has left.
 func (r *Relay) restoreHistories(snapshot *model.Snapshot) {
-	if len(r.tables.installed) == 0 {
+	if len(r.tables.installedElements) == 0 {
 		return
 	}
 
@@ -216,8 +216,8 @@ func (r *Relay) restoreHistories(snapshot *model.Snapshot) {
 		}
 	}
 
-	for addr, elements := range r.tables.installed {
-		r.moved[addr] = &movedAddress{history: historyFromElements(elements, r.cfg.Node, nodesByAddr)}
+	for addr, elements := range r.tables.installedElements {
+		r.movedAddrs[addr] = &movedAddress{history: historyFromElements(elements, r.cfg.Node, nodesByAddr)}
 	}
 }
 
@@ -226,12 +226,12 @@ func (r *Relay) restoreHistories(snapshot *model.Snapshot) {
 func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcement *announce.Announcement,
 	expiredNodes []string) {
 	if announcement == nil {
-		delete(r.moved, addr)
+		delete(r.movedAddrs, addr)
 		r.tables.setDesired(addr, nil)
 		return
 	}
 
-	moved := r.moved[addr]
+	moved := r.movedAddrs[addr]
 	moved.updateHistory(snapshot, announcement, expiredNodes)
 	moved.tcpPorts = nil
 	if len(moved.history) < 2 {
@@ -243,7 +243,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	var elements []element
 	for i, node := range moved.history {
 		nodeAddr := snapshot.NodeByName(node).Addr(addr.Is6())
-		elements = append(elements, element{set: setAnnouncers, number: uint16(i), node: nodeAddr})
+		elements = append(elements, element{setName: historyMap, portOrIndex: uint16(i), nodeAddr: nodeAddr})
 	}
 
 	// Have the EgressPath check that packets to these ports can leave the node.
@@ -255,10 +255,10 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	r.cfg.Path.RequestCheck()
 
 	// After the order changes, the other nodes need some time to arrive at the same order.
-	order := moved.history.relayOrder(snapshot.Peers, r.suspects)
-	if !slices.Equal(order, moved.order) {
-		moved.order = order
-		moved.settlesAt = r.now().Add(r.suspects.convergencePeriod(order))
+	order := moved.history.relayOrder(snapshot.Peers, r.suspectNodes)
+	if !slices.Equal(order, moved.relayOrder) {
+		moved.relayOrder = order
+		moved.convergedAt = r.now().Add(r.suspectNodes.convergencePeriod(order))
 	}
 
 	obstacle, canRelay := r.findObstacle(moved.tcpPorts)
@@ -295,19 +295,19 @@ func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *annou
 	moved *movedAddress) []element {
 	nodeAddr := func(node string) netip.Addr { return snapshot.NodeByName(node).Addr(announcement.Addr.Is6()) }
 	self := r.cfg.Node
-	announcer, earlier := moved.order[0], moved.order[1:]
+	announcer, earlier := moved.relayOrder[0], moved.relayOrder[1:]
 
 	// Enable relaying for the address. Every node but the announcer also needs to know where to return unknown packets.
-	elements := []element{{set: setMoved}, {set: setUnsettled, expiresAt: moved.settlesAt}}
+	elements := []element{{setName: movedAddrsSet}, {setName: recentlyChangedSet, expiresAt: moved.convergedAt}}
 	if announcer != self {
-		elements = append(elements, element{set: setLast, node: nodeAddr(announcer)})
+		elements = append(elements, element{setName: returnNodeMap, nodeAddr: nodeAddr(announcer)})
 	}
 
 	// An earlier announcer that can no longer forward relays new UDP flows to the current announcer.
-	_, announcerIsSuspect := r.suspects[announcer]
+	_, announcerIsSuspect := r.suspectNodes[announcer]
 	announcerIsActive := announcement.Node == announcer && !announcerIsSuspect
 	if slices.Contains(earlier, self) && announcerIsActive && !announcement.CanForward(self) {
-		elements = append(elements, element{set: setNow, node: nodeAddr(announcer)})
+		elements = append(elements, element{setName: udpAnnouncerMap, nodeAddr: nodeAddr(announcer)})
 	}
 
 	// TCP segments go to the next earlier announcer, unless this node is the only one. If that node may be dead, the
@@ -316,10 +316,10 @@ func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *annou
 	if next == self {
 		return elements
 	}
-	if since, isSuspect := r.suspects[next]; isSuspect {
-		return append(elements, stalledElements(announcement, nodeAddr(next), since)...)
+	if since, isSuspect := r.suspectNodes[next]; isSuspect {
+		return append(elements, suspectNodeElements(announcement, nodeAddr(next), since)...)
 	}
-	return append(elements, element{set: setBefore, node: nodeAddr(next)})
+	return append(elements, element{setName: nextNodeMap, nodeAddr: nodeAddr(next)})
 }
 
 // nextInRing returns the earlier announcer to which a node relays a packet that it does not know. The earlier
@@ -330,17 +330,17 @@ func nextInRing(node string, earlier []string) string {
 	return earlier[(i+1)%len(earlier)]
 }
 
-// stalledElements returns the elements that relay to a suspect node until its grace period ends. Each TCP port gets its
+// suspectNodeElements returns the elements that relay to a suspect node until its grace period ends. Each TCP port gets its
 // own element, because the Services of an address may have different drain timeouts.
-func stalledElements(announcement *announce.Announcement, node netip.Addr, suspectSince time.Time) []element {
+func suspectNodeElements(announcement *announce.Announcement, node netip.Addr, suspectSince time.Time) []element {
 	var elements []element
 	for svc, frontend := range announcement.Frontends() {
 		if frontend.Protocol == model.TCP {
 			elements = append(elements, element{
-				set:       setStalled,
-				number:    frontend.Addr.Port(),
-				node:      node,
-				expiresAt: suspectSince.Add(svc.StallGracePeriod()),
+				setName:     suspectNextNodeMap,
+				portOrIndex: frontend.Addr.Port(),
+				nodeAddr:    node,
+				expiresAt:   suspectSince.Add(svc.StallGracePeriod()),
 			})
 		}
 	}
@@ -350,7 +350,7 @@ func stalledElements(announcement *announce.Announcement, node netip.Addr, suspe
 // commitChanges writes the pending changes to the kernel, and logs any failure. The changes stay pending if a retry may
 // succeed.
 func (r *Relay) commitChanges() {
-	if len(r.tables.pending) == 0 {
+	if len(r.tables.pendingElements) == 0 {
 		return
 	}
 

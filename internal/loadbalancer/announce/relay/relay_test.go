@@ -219,10 +219,10 @@ func TestADatagramArrivesAlthoughTwoNodesRelayItToEachOther(t *testing.T) {
 
 // relays returns the sets through which the kernel sends packets to another node.
 func relays(r *Relay) (sets []string) {
-	for _, elements := range newTables(r.tables.conn).installed {
+	for _, elements := range newTables(r.tables.conn).installedElements {
 		for _, e := range elements {
-			if mapsToNode(e.set) && e.set != setAnnouncers {
-				sets = append(sets, e.set)
+			if mapsToNode(e.setName) && e.setName != historyMap {
+				sets = append(sets, e.setName)
 			}
 		}
 	}
@@ -259,12 +259,12 @@ func TestNoDatagramIsRelayedToASilentNode(t *testing.T) {
 	r := l.relay(t)
 	apply(t, r, l.announcedBy("node2", model.PeerHealthy))
 	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
-	if got := relays(r); !slices.Contains(got, setNow) {
+	if got := relays(r); !slices.Contains(got, udpAnnouncerMap) {
 		t.Errorf("relays by %v", got)
 	}
 
 	apply(t, r, l.announcedBy("node1", model.PeerDead))
-	if got := relays(r); slices.Contains(got, setNow) {
+	if got := relays(r); slices.Contains(got, udpAnnouncerMap) {
 		t.Errorf("relays to a dead node by %v", got)
 	}
 }
@@ -274,7 +274,7 @@ func TestANodeWhoseAgentIsGoneKeepsItsConnections(t *testing.T) {
 	r := l.relay(t)
 	apply(t, r, l.announcedBy("node1", model.PeerHealthy))
 	apply(t, r, l.announcedBy("node2", model.PeerStopped))
-	if got := relays(r); !slices.Equal(got, []string{setBefore}) {
+	if got := relays(r); !slices.Equal(got, []string{nextNodeMap}) {
 		t.Errorf("relays by %v", got)
 	}
 }

@@ -16,44 +16,44 @@ const tableName = "minato-relay"
 // Names of the nftables sets and maps. Every key begins with a load balancer address. All but the first two are maps to
 // a node's address.
 const (
-	setMoved      = "moved"      // the addresses whose packets are relayed
-	setUnsettled  = "unsettled"  // the addresses whose order has just changed, so nodes may disagree; elements expire
-	setBefore     = "before"     // address -> the next node to try for a connection
-	setStalled    = "stalled"    // address . port -> the next node to try, if that node is suspect; elements expire
-	setLast       = "last"       // address -> the announcer, whose endpoint resets connections that no node knows
-	setNow        = "now"        // address -> the announcer, for UDP datagrams that this node cannot serve
-	setAnnouncers = "announcers" // address . index -> a node in the history; read only by the next process
+	movedAddrsSet      = "moved"      // the addresses whose packets are relayed
+	recentlyChangedSet = "unsettled"  // the addresses whose order has just changed, so nodes may disagree; elements expire
+	nextNodeMap        = "before"     // address -> the next node to try for a connection
+	suspectNextNodeMap = "stalled"    // address . port -> the next node to try, if that node is suspect; elements expire
+	returnNodeMap      = "last"       // address -> the announcer, whose endpoint resets connections that no node knows
+	udpAnnouncerMap    = "now"        // address -> the announcer, for UDP datagrams that this node cannot serve
+	historyMap         = "announcers" // address . index -> a node in the history; read only by the next process
 )
 
 func allSets() []string {
-	return []string{setMoved, setUnsettled, setBefore, setStalled, setLast, setNow, setAnnouncers}
+	return []string{movedAddrsSet, recentlyChangedSet, nextNodeMap, suspectNextNodeMap, returnNodeMap, udpAnnouncerMap, historyMap}
 }
 
-// keyHasNumber reports whether the keys of a set have a port or an index after the address.
-func keyHasNumber(set string) bool { return set == setStalled || set == setAnnouncers }
+// keyHasPortOrIndex reports whether the keys of a set have a port or an index after the address.
+func keyHasPortOrIndex(set string) bool { return set == suspectNextNodeMap || set == historyMap }
 
 // mapsToNode reports whether a set is a map whose values are node addresses.
-func mapsToNode(set string) bool { return set != setMoved && set != setUnsettled }
+func mapsToNode(set string) bool { return set != movedAddrsSet && set != recentlyChangedSet }
 
 // hasTimeout reports whether the elements of a set expire.
-func hasTimeout(set string) bool { return set == setStalled || set == setUnsettled }
+func hasTimeout(set string) bool { return set == suspectNextNodeMap || set == recentlyChangedSet }
 
 // A relayed packet has a TTL of the binary form 1001 NHHH, where N is noResetBit and H counts down the hops; see
 // pass.TTLMark. Agents of all releases must agree on this format.
 const (
 	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
 	// of being answered with a reset.
-	noResetBit = 0b1000
-	hopsMask   = 0b0111
-	// initialHops is the value of H on the node that received the packet from the client.
-	initialHops = hopsMask
+	noResetBit   = 0b1000
+	hopCountMask = 0b0111
+	// initialHopCount is the value of H on the node that received the packet from the client.
+	initialHopCount = hopCountMask
 	// hopsLeftBit is the highest bit of H. It stays set as long as the packet may be relayed to another node.
 	hopsLeftBit = 0b0100
-	// returnHops is the value of H for the hop back to the announcer. That hop decrements H, which clears this bit.
-	returnHops = 0b0010
-	// exhaustedMark is the upper bits of a TTL that older agents have decremented past the relay's mark. Such a packet
+	// hopCountForReturn is the value of H for the hop back to the announcer. That hop decrements H, which clears this bit.
+	hopCountForReturn = 0b0010
+	// hopsExhaustedMark is the upper bits of a TTL that older agents have decremented past the relay's mark. Such a packet
 	// must not be mistaken for one from a client, or it could loop forever.
-	exhaustedMark = 0b1000_1000
+	hopsExhaustedMark = 0b1000_1000
 )
 
 // installTable adds the table of an IP family to a batch, with its sets, chains and rules. If the table already exists,
@@ -64,7 +64,7 @@ func installTable(b *nfnl.Batch, family nfnl.Family, linkName string) {
 	header := family.Header()
 	for _, name := range allSets() {
 		set := nfnl.Set{Family: family, Table: tableName, Name: name, KeyType: header.AddrType, KeyLen: header.AddrLen}
-		if keyHasNumber(name) {
+		if keyHasPortOrIndex(name) {
 			set.KeyType = nfnl.Concat(header.AddrType, nfnl.TypePort)
 			set.KeyLen = header.AddrLen + 4
 		}
@@ -106,7 +106,7 @@ var (
 // the node's address into nodeRegister.
 func lookupExprs(header nfnl.Header, set string) []nfnl.Expr {
 	exprs := []nfnl.Expr{header.LoadDestination(keyRegister)}
-	if keyHasNumber(set) {
+	if keyHasPortOrIndex(set) {
 		exprs = append(exprs, nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(header.Words))) // the destination port
 	}
 	if !mapsToNode(set) {
@@ -146,38 +146,38 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	}
 	add("prerouting", "unknown to conntrack, and not handled by direct server return",
 		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_TCP), notSYN, notDSR, fromLink,
-		lookup(setMoved), gotoChain("segments"))
+		lookup(movedAddrsSet), gotoChain("segments"))
 	add("prerouting", "unknown to conntrack",
-		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(setNow), gotoChain("datagrams"))
+		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(udpAnnouncerMap), gotoChain("datagrams"))
 
 	// Building blocks for the rules below. nftables sends a copy to a node, so the original is dropped.
 	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}
 	sendToNode := append([]nfnl.Expr{nfnl.Duplicate(nodeRegister)}, drop...)
-	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHops))
+	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHopCount))
 	hasHopsLeft := ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0)
-	mayReturn := ttl.Compare(hopsLeftBit|returnHops, nfnl.NotEqual, 0)
+	mayReturn := ttl.Compare(hopsLeftBit|hopCountForReturn, nfnl.NotEqual, 0)
 	forbidReset := ttl.SetBits(noResetBit, noResetBit)
 	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
 
 	// Drop a TCP segment that has run out of hops, and start counting the hops of a segment from a client.
-	add("segments", "used up by older agents", ttl.Compare(^byte(hopsMask), nfnl.Equal, exhaustedMark), drop)
+	add("segments", "used up by older agents", ttl.Compare(^byte(hopCountMask), nfnl.Equal, hopsExhaustedMark), drop)
 	add("segments", "from the client", markIfFromClient)
 
 	// Forbid a reset if the connection may exist after all, and try the earlier announcers in order.
 	isInvalid := nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual)
 	add("segments", "maybe only outside the window", isInvalid, forbidReset)
-	add("segments", "nodes may disagree", lookup(setUnsettled), forbidReset)
-	add("segments", "to the next node", hasHopsLeft, lookup(setBefore), sendToNode)
-	add("segments", "to a node that may be stalled", hasHopsLeft, lookup(setStalled), sendToNode)
+	add("segments", "nodes may disagree", lookup(recentlyChangedSet), forbidReset)
+	add("segments", "to the next node", hasHopsLeft, lookup(nextNodeMap), sendToNode)
+	add("segments", "to a node that may be stalled", hasHopsLeft, lookup(suspectNextNodeMap), sendToNode)
 
 	// No node knows the segment. Return it to the announcer to be reset, or drop it if that is forbidden. The announcer
-	// has no entry in setLast, so only the last rule applies to it.
-	add("segments", "not found, in doubt", resetForbidden, lookup(setLast), drop)
-	add("segments", "back to the announcer", mayReturn, lookup(setLast), ttl.SetBits(hopsMask, returnHops), sendToNode)
-	add("segments", "back here, in doubt", resetForbidden, ttl.Compare(hopsMask, nfnl.NotEqual, initialHops), drop)
+	// has no entry in returnNodeMap, so only the last rule applies to it.
+	add("segments", "not found, in doubt", resetForbidden, lookup(returnNodeMap), drop)
+	add("segments", "back to the announcer", mayReturn, lookup(returnNodeMap), ttl.SetBits(hopCountMask, hopCountForReturn), sendToNode)
+	add("segments", "back here, in doubt", resetForbidden, ttl.Compare(hopCountMask, nfnl.NotEqual, initialHopCount), drop)
 
 	// Relay UDP datagrams to the current announcer.
 	add("datagrams", "from the client", markIfFromClient)
-	add("datagrams", "to the announcer", hasHopsLeft, lookup(setNow), sendToNode)
+	add("datagrams", "to the announcer", hasHopsLeft, lookup(udpAnnouncerMap), sendToNode)
 	return rules
 }

@@ -13,20 +13,20 @@ import (
 
 // element is an entry in one of the nftables sets. The load balancer address that begins its key is stored separately.
 type element struct {
-	set       string
-	number    uint16     // the port or index in the key; see keyHasNumber
-	node      netip.Addr // the map value; zero in a plain set
-	expiresAt time.Time  // zero unless the set's elements expire
+	setName     string
+	portOrIndex uint16     // the port or index in the key; see keyHasPortOrIndex
+	nodeAddr    netip.Addr // the map value; zero in a plain set
+	expiresAt   time.Time  // zero unless the set's elements expire
 }
 
 // toNetlink encodes the element for the given load balancer address. It does not set the timeout.
 func (e element) toNetlink(addr netip.Addr) nfnl.Element {
 	key := addr.AsSlice()
-	if keyHasNumber(e.set) {
-		key = binary.BigEndian.AppendUint16(key, e.number)
+	if keyHasPortOrIndex(e.setName) {
+		key = binary.BigEndian.AppendUint16(key, e.portOrIndex)
 		key = append(key, 0, 0) // padding to four bytes
 	}
-	return nfnl.Element{Key: key, Data: e.node.AsSlice()}
+	return nfnl.Element{Key: key, Data: e.nodeAddr.AsSlice()}
 }
 
 // tables manages the relay's nftables table in each IP family. A family without moved addresses has no table, and so
@@ -35,24 +35,24 @@ func (e element) toNetlink(addr netip.Addr) nfnl.Element {
 // Tables are updated in place: a packet that arrives while a table is being replaced may miss both versions, and would
 // get a reset.
 type tables struct {
-	conn       *nfnl.Conn
-	installed  map[netip.Addr][]element // the elements in the kernel
-	pending    map[netip.Addr][]element // the desired elements of addresses that have not been written yet
-	addrCounts map[nfnl.Family]int      // the number of addresses in installed
-	ruleLinks  map[nfnl.Family]string   // the interface for which this process has written the rules
+	conn              *nfnl.Conn
+	installedElements map[netip.Addr][]element // the elements in the kernel
+	pendingElements   map[netip.Addr][]element // the desired elements of addresses that have not been written yet
+	addrCounts        map[nfnl.Family]int      // the number of addresses in installed
+	linkNameInRules   map[nfnl.Family]string   // the interface for which this process has written the rules
 }
 
 func newTables(conn *nfnl.Conn) *tables {
-	t := &tables{conn: conn, pending: map[netip.Addr][]element{}}
+	t := &tables{conn: conn, pendingElements: map[netip.Addr][]element{}}
 	t.readKernel()
 	return t
 }
 
 // readKernel reloads t.installed from the kernel, and forgets which rules this process has written.
 func (t *tables) readKernel() {
-	t.installed = map[netip.Addr][]element{}
+	t.installedElements = map[netip.Addr][]element{}
 	t.addrCounts = map[nfnl.Family]int{}
-	t.ruleLinks = map[nfnl.Family]string{}
+	t.linkNameInRules = map[nfnl.Family]string{}
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
 		for _, set := range allSets() {
@@ -68,14 +68,14 @@ func (t *tables) readSet(family nfnl.Family, set string) {
 	// An error means that the table does not exist, or comes from an earlier release with fewer sets.
 	_ = t.conn.Elements(family, tableName, set, func() {}, func(raw nfnl.Element) {
 		addr, _ := netip.AddrFromSlice(raw.Key[:addrLen])
-		e := element{set: set}
-		e.node, _ = netip.AddrFromSlice(raw.Data)
-		if keyHasNumber(set) {
-			e.number = binary.BigEndian.Uint16(raw.Key[addrLen:])
+		e := element{setName: set}
+		e.nodeAddr, _ = netip.AddrFromSlice(raw.Data)
+		if keyHasPortOrIndex(set) {
+			e.portOrIndex = binary.BigEndian.Uint16(raw.Key[addrLen:])
 		}
 
-		if !slices.Contains(t.installed[addr], e) {
-			t.setInstalled(addr, append(t.installed[addr], e))
+		if !slices.Contains(t.installedElements[addr], e) {
+			t.setInstalled(addr, append(t.installedElements[addr], e))
 		}
 	})
 }
@@ -83,28 +83,28 @@ func (t *tables) readSet(family nfnl.Family, set string) {
 // setInstalled records the elements that the kernel has for an address, and keeps addrCounts up to date.
 func (t *tables) setInstalled(addr netip.Addr, elements []element) {
 	family := nfnl.FamilyOf(addr)
-	if len(t.installed[addr]) > 0 {
+	if len(t.installedElements[addr]) > 0 {
 		t.addrCounts[family]--
 	}
-	delete(t.installed, addr)
+	delete(t.installedElements, addr)
 
 	if len(elements) > 0 {
 		t.addrCounts[family]++
-		t.installed[addr] = elements
+		t.installedElements[addr] = elements
 	}
 }
 
 // setDesired records the elements that an address should have. It queues a change if they differ from the installed
 // ones, or if this process has yet to write the rules that use them.
 func (t *tables) setDesired(addr netip.Addr, want []element) {
-	delete(t.pending, addr)
-	needsRules := len(want) > 0 && t.ruleLinks[nfnl.FamilyOf(addr)] == ""
-	if needsRules || !slices.Equal(t.installed[addr], want) {
-		t.pending[addr] = want
+	delete(t.pendingElements, addr)
+	needsRules := len(want) > 0 && t.linkNameInRules[nfnl.FamilyOf(addr)] == ""
+	if needsRules || !slices.Equal(t.installedElements[addr], want) {
+		t.pendingElements[addr] = want
 	}
 }
 
-func (t *tables) discardPending() { t.pending = map[netip.Addr][]element{} }
+func (t *tables) discardPending() { t.pendingElements = map[netip.Addr][]element{} }
 
 // commit applies the pending changes in one transaction. If the kernel rejects it, for example after
 // `nft flush ruleset`, commit rereads the kernel's state and retries once.
@@ -125,11 +125,11 @@ func (t *tables) commit(linkName string, now time.Time) error {
 
 // resyncAfterFailure rereads the kernel after a failed transaction, and queues every address as a pending change.
 func (t *tables) resyncAfterFailure() {
-	t.pending = t.installed // buildBatch has already stored the desired state there
+	t.pendingElements = t.installedElements // buildBatch has already stored the desired state there
 	t.readKernel()
-	for addr := range t.installed {
-		if _, wanted := t.pending[addr]; !wanted {
-			t.pending[addr] = nil
+	for addr := range t.installedElements {
+		if _, wanted := t.pendingElements[addr]; !wanted {
+			t.pendingElements[addr] = nil
 		}
 	}
 }
@@ -139,23 +139,23 @@ func (t *tables) resyncAfterFailure() {
 func (t *tables) buildBatch(linkName string, now time.Time) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	changedFamilies := map[nfnl.Family]bool{}
-	for addr, want := range t.pending {
+	for addr, want := range t.pendingElements {
 		family := nfnl.FamilyOf(addr)
 		changedFamilies[family] = true
 		// Write the rules the first time that a family is used, and again if the node's interface has changed.
-		if t.ruleLinks[family] != linkName {
+		if t.linkNameInRules[family] != linkName {
 			installTable(b, family, linkName)
-			t.ruleLinks[family] = linkName
+			t.linkNameInRules[family] = linkName
 		}
 
-		writeElementDiff(b, addr, t.installed[addr], want, now)
+		writeElementDiff(b, addr, t.installedElements[addr], want, now)
 		t.setInstalled(addr, want)
 	}
 
 	for family := range changedFamilies {
 		if t.addrCounts[family] == 0 {
 			b.DeleteTable(family, tableName)
-			delete(t.ruleLinks, family)
+			delete(t.linkNameInRules, family)
 		}
 	}
 	return b
@@ -169,11 +169,11 @@ func writeElementDiff(b *nfnl.Batch, addr netip.Addr, installed, want []element,
 		if slices.Contains(want, e) {
 			continue
 		}
-		if hasTimeout(e.set) {
+		if hasTimeout(e.setName) {
 			// The element may have expired. Add it first, so that the deletion cannot fail.
-			b.AddElements(family, tableName, e.set, e.toNetlink(addr))
+			b.AddElements(family, tableName, e.setName, e.toNetlink(addr))
 		}
-		b.DeleteElements(family, tableName, e.set, e.toNetlink(addr))
+		b.DeleteElements(family, tableName, e.setName, e.toNetlink(addr))
 	}
 
 	for _, e := range want {
@@ -181,13 +181,13 @@ func writeElementDiff(b *nfnl.Batch, addr netip.Addr, installed, want []element,
 			continue
 		}
 		added := e.toNetlink(addr)
-		if hasTimeout(e.set) {
+		if hasTimeout(e.setName) {
 			remainingMS := e.expiresAt.Sub(now).Milliseconds()
 			if remainingMS <= 0 {
 				continue
 			}
 			added.TimeoutMS = uint64(remainingMS)
 		}
-		b.AddElements(family, tableName, e.set, added)
+		b.AddElements(family, tableName, e.setName, added)
 	}
 }

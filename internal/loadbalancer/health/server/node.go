@@ -74,8 +74,8 @@ func (s *Server) CheckReady() error {
 
 // serverMetrics holds the Server's own metrics. They have the same names as in kube-proxy (pkg/proxy/metrics).
 type serverMetrics struct {
-	healthz, livez *prometheus.CounterVec // responses by status code
-	lastQueued     prometheus.Collector
+	healthz, livez      *prometheus.CounterVec // responses by status code
+	lastQueuedTimestamp prometheus.Collector
 }
 
 func newServerMetrics(progress *apply.Progress) serverMetrics {
@@ -98,7 +98,7 @@ func newServerMetrics(progress *apply.Progress) serverMetrics {
 	return serverMetrics{
 		healthz: newResponseCounter("healthz"),
 		livez:   newResponseCounter("livez"),
-		lastQueued: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		lastQueuedTimestamp: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Namespace: "kubeproxy",
 			Name:      "sync_proxy_rules_last_queued_timestamp_seconds",
 			Help:      "When something was last there to be programmed.",
@@ -114,7 +114,7 @@ const maxConcurrentScrapes = 4
 func (s *Server) metricsHandler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	registry.MustRegister(s.metrics.healthz, s.metrics.livez, s.metrics.lastQueued)
+	registry.MustRegister(s.metrics.healthz, s.metrics.livez, s.metrics.lastQueuedTimestamp)
 	registry.MustRegister(s.cfg.Collectors...)
 
 	mux := http.NewServeMux()
@@ -157,7 +157,7 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 	}
 
 	for {
-		err := s.serveOnce(ctx, addrs, port, handler)
+		err := s.listenAndServe(ctx, addrs, port, handler)
 		if ctx.Err() != nil {
 			return
 		}
@@ -178,8 +178,8 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 	}
 }
 
-// serveOnce serves handler on port at each of addrs, until ctx is done or a listener fails.
-func (s *Server) serveOnce(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) error {
+// listenAndServe serves handler on port at each of addrs, until ctx is done or a listener fails.
+func (s *Server) listenAndServe(ctx context.Context, addrs []netip.Addr, port uint16, handler http.Handler) error {
 	listeners, err := s.listenAll(ctx, addrs, port)
 	if err != nil {
 		return err

@@ -12,18 +12,18 @@ import (
 type portWaiter struct {
 	ticker *time.Ticker // each tick wakes one waiter; costs nothing without waiters
 
-	mu    sync.Mutex
-	freed chan struct{}
+	mu        sync.Mutex
+	portFreed chan struct{}
 }
 
 func newPortWaiter() *portWaiter {
-	return &portWaiter{ticker: time.NewTicker(10 * time.Millisecond), freed: make(chan struct{})}
+	return &portWaiter{ticker: time.NewTicker(10 * time.Millisecond), portFreed: make(chan struct{})}
 }
 
 // waitForTurn blocks until the caller should retry its port, or until ctx is done.
 func (w *portWaiter) waitForTurn(ctx context.Context) {
 	w.mu.Lock()
-	freed := w.freed
+	freed := w.portFreed
 	w.mu.Unlock()
 
 	select {
@@ -37,6 +37,6 @@ func (w *portWaiter) waitForTurn(ctx context.Context) {
 func (w *portWaiter) wakeAll() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	close(w.freed)
-	w.freed = make(chan struct{})
+	close(w.portFreed)
+	w.portFreed = make(chan struct{})
 }
