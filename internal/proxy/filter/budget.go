@@ -104,7 +104,7 @@ func (x *exchange) budgetHolder() connlimit.Holder {
 		holder.Client = x.in.Conn.SocketAddr
 	}
 	if slices.Contains(x.chain.Resolver.ProxyAddrs, holder.Client) && x.in.Header.Get(loopTokenHeader) != "" {
-		// The proxy has called one of its own hosts. It does so for all clients, so no per-client limit applies.
+		// The proxy has called one of its own hosts. It does so for all clients, so charge the proxy and not one client.
 		holder.Client = netip.Addr{}
 	}
 
