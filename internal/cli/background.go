@@ -74,7 +74,7 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	stopForwarding := context.AfterFunc(ctx, forwardSignal)
 	opts.OnReady = func() { stopForwarding() }
 
-	running, err := upAfterBackup(runCtx, inst, cfg, opts)
+	running, err := upWithUpgradeBackup(runCtx, inst, cfg, opts)
 	err = client.WithDiskFullHint(err)
 	finishProgress(err)
 	if err = previous.rollBackOnError(ctx, err, stderr); err != nil {
@@ -176,7 +176,7 @@ func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 // detachTimeout is the last-resort limit for a background start that hangs despite its own, shorter timeouts.
 const detachTimeout = 30 * time.Minute
 
-var errStopped = errors.New("the start was stopped from outside, as by `minato down`")
+var errStartStopped = errors.New("the start was stopped from outside, as by `minato down`")
 
 // awaitStart copies a background process's progress messages from pipe to stderr until the process is ready or has
 // failed. It kills the process after timeout.
@@ -212,7 +212,7 @@ func awaitStart(ctx context.Context, cmd *exec.Cmd, pipe *os.File, timeout time.
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case exited && client.IsSignalExitCode(exit.ExitCode()):
-		return errStopped
+		return errStartStopped
 	case !sawEnd:
 		return fmt.Errorf("the instance exited before it was ready: %w", err)
 	}

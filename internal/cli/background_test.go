@@ -41,7 +41,7 @@ func TestTheFormerProgramDoesNotUndoAnotherCommand(t *testing.T) {
 			startDetached(t.Context(), inst, exec.Command("sh", "-c", script), io.Discard),
 			io.Discard)
 	}
-	if err := startWith("exit 143"); !errors.Is(err, errStopped) {
+	if err := startWith("exit 143"); !errors.Is(err, errStartStopped) {
 		t.Errorf("after SIGTERM: %v", err)
 	}
 	unlock, err := inst.Lock()

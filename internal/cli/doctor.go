@@ -39,7 +39,7 @@ func doctorCommand(o *options) *cobra.Command {
 		opts.RootCommand = sudoCommandLine(os.Args[1:])
 		findings := doctor.Run(c.Context(), host, opts)
 		if configUnreadable {
-			findings = markUncheckable(findings, inst, opts.RootCommand)
+			findings = markChecksNeedingRoot(findings, inst, opts.RootCommand)
 		}
 		if opts.Running {
 			findings = append(findings, doctor.InstanceFindings(c.Context(), inst.ControlSocket())...)
@@ -48,9 +48,9 @@ func doctorCommand(o *options) *cobra.Command {
 	})
 }
 
-// markUncheckable replaces the findings that depend on the instance's settings with a warning to run as root. It is
+// markChecksNeedingRoot replaces the findings that depend on the instance's settings with a warning to run as root. It is
 // used when the user lacks permission to read those settings.
-func markUncheckable(findings []doctor.Finding, inst instance.Instance, rootCommand string) []doctor.Finding {
+func markChecksNeedingRoot(findings []doctor.Finding, inst instance.Instance, rootCommand string) []doctor.Finding {
 	for i, f := range findings {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {
 			findings[i] = doctor.Finding{

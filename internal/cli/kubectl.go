@@ -54,7 +54,7 @@ func kubectlCommand(o *options) *cobra.Command {
 			switch {
 			case isReadable(inst.KubeconfigPath()):
 				os.Setenv("KUBECONFIG", inst.KubeconfigPath())
-			case isPlugin(args):
+			case invokesKubectlPlugin(args):
 				list, err := prependContextFile(os.Getenv("KUBECONFIG"), inst.KubeContext())
 				if err != nil {
 					return err
@@ -95,9 +95,9 @@ func cutInstanceFlags(args []string) (flags map[string]string, rest []string) {
 	return flags, args
 }
 
-// isPlugin reports whether args invoke a kubectl plugin. A plugin cannot be given --context: kubectl accepts no flags
+// invokesKubectlPlugin reports whether args invoke a kubectl plugin. A plugin cannot be given --context: kubectl accepts no flags
 // before the plugin's name, and the plugin itself may not support the flag.
-func isPlugin(args []string) bool {
+func invokesKubectlPlugin(args []string) bool {
 	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
 		return false
 	}

@@ -145,7 +145,7 @@ func (o *options) changeMembership(c *cobra.Command,
 	}
 	defer unlock()
 
-	if err := awaitHandover(c.Context(), inst); err != nil {
+	if err := awaitReadyForHandover(c.Context(), inst); err != nil {
 		return err
 	}
 

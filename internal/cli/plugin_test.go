@@ -70,7 +70,7 @@ func TestAPluginOfKubectlGetsTheContextWithoutAFlag(t *testing.T) {
 	}
 	for args, want := range map[string]bool{"who-asks": true, "who-asks -v": true, "get pods": false,
 		"--v=1 who-asks": false, "": false} {
-		if got := isPlugin(strings.Fields(args)); got != want {
+		if got := invokesKubectlPlugin(strings.Fields(args)); got != want {
 			t.Errorf("%q is a plugin: %t", args, got)
 		}
 	}

@@ -33,7 +33,7 @@ const pollInterval = 50 * time.Millisecond
 // restartWithNodes hands the instance over to a new process that runs the nodes of next. If that fails, it rolls back
 // to the previous nodes. The caller must hold LockNodes.
 func restartWithNodes(ctx context.Context, inst instance.Instance, next instance.Config, stderr io.Writer) error {
-	if err := awaitHandover(ctx, inst); err != nil { // a drain may have taken minutes
+	if err := awaitReadyForHandover(ctx, inst); err != nil { // a drain may have taken minutes
 		return err
 	}
 
@@ -96,7 +96,7 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 			return err
 		}
 	}
-	return errors.Join(err, awaitHandover(ctx, inst))
+	return errors.Join(err, awaitReadyForHandover(ctx, inst))
 }
 
 // awaitForegroundProcess waits until the foreground process pid runs the instance again or has exited. pidfd refers to
@@ -200,8 +200,8 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 	return fmt.Errorf("resume running the cluster after its nodes changed: %w", err)
 }
 
-// awaitHandover waits until the instance's process has finished starting, and so can be replaced without downtime.
-func awaitHandover(ctx context.Context, inst instance.Instance) error {
+// awaitReadyForHandover waits until the instance's process has finished starting, and so can be replaced without downtime.
+func awaitReadyForHandover(ctx context.Context, inst instance.Instance) error {
 	for !canHandOver(inst) {
 		if !client.IsRunning(inst) {
 			return controlsocket.ErrNotRunning

@@ -169,16 +169,16 @@ func (h *tutorialHost) ReadLine(ctx context.Context, timeout time.Duration) (str
 		case ctx.Err() != nil || err != nil:
 			return "", false, errors.Join(ctx.Err(), err)
 		case hasInput: // a terminal delivers complete lines
-			return lineResult(h.reader.ReadString('\n'))
+			return toReadLineResult(h.reader.ReadString('\n'))
 		case time.Now().After(deadline):
 			return "", false, nil
 		}
 	}
-	return lineResult(h.reader.ReadString('\n'))
+	return toReadLineResult(h.reader.ReadString('\n'))
 }
 
-// lineResult converts the result of reading a line from the terminal to the return values of ReadLine.
-func lineResult(line string, err error) (string, bool, error) {
+// toReadLineResult converts the result of reading a line from the terminal to the return values of ReadLine.
+func toReadLineResult(line string, err error) (string, bool, error) {
 	switch {
 	case errors.Is(err, io.EOF): // Ctrl-D
 		return "", false, guide.ErrQuit

@@ -15,9 +15,9 @@ import (
 	"minato/internal/run/instance"
 )
 
-// upAfterBackup calls run.Up. If the cluster last ran a different Kubernetes version, it takes a backup first. With
+// upWithUpgradeBackup calls run.Up. If the cluster last ran a different Kubernetes version, it takes a backup first. With
 // --replace, the old process serves that backup, and keeps running if the backup fails.
-func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Config,
+func upWithUpgradeBackup(ctx context.Context, inst instance.Instance, cfg instance.Config,
 	opts run.Options) (*run.RunningInstance, error) {
 	saved, exists, err := inst.LoadConfig()
 	if err != nil {
@@ -27,7 +27,7 @@ func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Con
 	versionChanged := exists && saved.KubernetesVersion != kubeversion.Minor
 	// Without --replace, run.Up refuses an instance that is already running, so no backup is needed then.
 	if versionChanged && (opts.Replace || !client.IsRunning(inst)) {
-		if err := backUpOnce(ctx, inst, opts.Progress); err != nil {
+		if err := ensureUpgradeBackup(ctx, inst, opts.Progress); err != nil {
 			return nil, fmt.Errorf("the cluster was not upgraded, because its backup has failed: %w", err)
 		}
 	}
@@ -36,9 +36,9 @@ func upAfterBackup(ctx context.Context, inst instance.Instance, cfg instance.Con
 	return run.Up(ctx, inst, cfg, opts)
 }
 
-// backUpOnce writes the pre-upgrade backup unless it already exists. An existing backup is kept because the earlier
+// ensureUpgradeBackup writes the pre-upgrade backup unless it already exists. An existing backup is kept because the earlier
 // upgrade attempt may have damaged the cluster.
-func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer) error {
+func ensureUpgradeBackup(ctx context.Context, inst instance.Instance, progress io.Writer) error {
 	file := inst.UpgradeBackupPath(kubeversion.Minor)
 	if _, err := os.Lstat(file); err == nil {
 		_, header, err := verifyBackup(file)
@@ -57,11 +57,11 @@ func backUpOnce(ctx context.Context, inst instance.Instance, progress io.Writer)
 // predecessor describes the process that `up --replace` takes over from. That process exits even if its successor
 // fails, so this holds everything needed to start it again.
 type predecessor struct {
-	inst        instance.Instance
-	pid         int
-	binary      *os.File // kept open because an upgrade has usually deleted the file
-	savedConfig instance.Config
-	launch      launchSettings
+	inst           instance.Instance
+	pid            int
+	binary         *os.File // kept open because an upgrade has usually deleted the file
+	savedConfig    instance.Config
+	launchSettings launchSettings
 }
 
 // findPredecessor returns the process that runs the instance. It returns nil if there is none, or if the binary and
@@ -75,7 +75,7 @@ func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
 
 	p := &predecessor{inst: inst, pid: pid}
 	if p.savedConfig, _, err = inst.LoadConfig(); err == nil {
-		p.launch, err = readLaunchSettings(pid)
+		p.launchSettings, err = readLaunchSettings(pid)
 	}
 	if err == nil {
 		p.binary, err = os.Open(fmt.Sprintf("/proc/%d/exe", pid))
@@ -96,7 +96,7 @@ func (p *predecessor) rollBackOnError(ctx context.Context, startErr error, stder
 	defer p.binary.Close()
 
 	// Do not roll back if the start succeeded, if the user stopped it, or if the predecessor is still serving.
-	if startErr == nil || ctx.Err() != nil || errors.Is(startErr, errStopped) || isReadyInProcess(p.inst, p.pid) {
+	if startErr == nil || ctx.Err() != nil || errors.Is(startErr, errStartStopped) || isReadyInProcess(p.inst, p.pid) {
 		return startErr
 	}
 
@@ -125,7 +125,7 @@ func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
 	if err := os.Symlink(openBinary, link); err != nil {
 		return err
 	}
-	return p.launch.startReplacement(ctx, p.inst, link, stderr)
+	return p.launchSettings.startReplacement(ctx, p.inst, link, stderr)
 }
 
 // restoreSettings saves the predecessor's configuration again. It fails if a third process has locked the instance in

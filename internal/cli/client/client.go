@@ -26,14 +26,14 @@ func Main(program string, args []string) int {
 
 // newPluginRoot returns the root command of kubectl-minato.
 func newPluginRoot() *cobra.Command {
-	o := &Options{standalone: true}
+	o := &Options{isPluginBinary: true}
 	root := NewRoot(o, DoctorCommand(o, nil))
 	root.Use = pluginName // for the completion scripts
 	root.Short = "Explain and check the Services of a Kubernetes cluster"
 	root.Long = "`kubectl minato explain` shows where a connection goes, and why, in any cluster.\n" +
 		"The commands use kubectl's current context, unless you give --kubeconfig, --context or --name.\n" +
 		"To run a cluster on a Linux machine, with `up` and the commands for it, you need the minato binary."
-	nameAsPlugin(root)
+	usePluginNameInHelp(root)
 	return root
 }
 
@@ -61,10 +61,10 @@ func Run(root *cobra.Command, program string, args []string) int {
 
 // Options holds the global flags. NewRoot binds them.
 type Options struct {
-	Name, StateDir    string
-	NameGiven         func() bool // reports whether --name was given
-	standalone        bool        // true in the kubectl-minato binary, false in minato or a symlink to it
-	warnedAboutOthers bool        // see WarnOtherInstances
+	Name, StateDir       string
+	NameGiven            func() bool // reports whether --name was given
+	isPluginBinary       bool        // true in the kubectl-minato binary, false in minato or a symlink to it
+	warnedOtherInstances bool        // see WarnOtherInstances
 }
 
 // NewRoot returns the root command, with this package's commands and extraCommands as its subcommands.

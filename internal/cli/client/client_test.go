@@ -46,11 +46,11 @@ func TestAPluginOfKubectlExplainsTheClusterOfItsContext(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		o := &Options{Name: "not-there", NameGiven: func() bool { return tt.named }, standalone: tt.program == pluginName}
+		o := &Options{Name: "not-there", NameGiven: func() bool { return tt.named }, isPluginBinary: tt.program == pluginName}
 		c, target := &cobra.Command{}, Target{}
 		o.AddTargetFlags(c, &target, "ask")
 		if tt.program != "minato" {
-			nameAsPlugin(c)
+			usePluginNameInHelp(c)
 		}
 		if got := target.IsCluster(); got != tt.cluster {
 			t.Errorf("%+v: asks a cluster: %t", tt, got)

@@ -20,7 +20,7 @@ func diffCommand(o *Options) *cobra.Command {
 		Example: "  minato diff\n  minato diff --node node1 -o json\n  minato diff --context production",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			if cluster.usesPods() {
+			if cluster.shouldQueryPods() {
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
 					return in.Diff(c.Context(), controlsocket.Query{Node: node, Output: output}, c.OutOrStdout())
 				})

@@ -21,15 +21,15 @@ import (
 
 // explainFlags holds the flags of `minato explain`.
 type explainFlags struct {
-	query              explain.Query
-	all, allNamespaces bool
-	strict, calls      bool
-	output             string
-	files              manifestFlags
-	exceptions         []check.Exception
-	target             Target
-	probe              probeFlags
-	text               textOutput
+	query                   explain.Query
+	checkAll, allNamespaces bool
+	strict, listCalls       bool
+	output                  string
+	files                   manifestFlags
+	ignoredFindings         []check.Exception
+	target                  Target
+	probe                   probeFlags
+	text                    textOutput
 }
 
 func explainCommand(o *Options) *cobra.Command {
@@ -65,7 +65,7 @@ func explainCommand(o *Options) *cobra.Command {
 			if e.target.IsCluster() {
 				return e.explainInCluster(c)
 			}
-			if e.all {
+			if e.checkAll {
 				return e.checkInstance(c, o)
 			}
 
@@ -87,14 +87,14 @@ func explainCommand(o *Options) *cobra.Command {
 		},
 	}
 
-	c.Flags().BoolVar(&e.all, "all", false,
+	c.Flags().BoolVar(&e.checkAll, "all", false,
 		"check every Service, Ingress, Gateway and route of the namespace, and the addresses that its workloads call")
-	c.Flags().BoolVar(&e.calls, "calls", false, "also list the calls of all workloads, with their verdicts; implies --all")
+	c.Flags().BoolVar(&e.listCalls, "calls", false, "also list the calls of all workloads, with their verdicts; implies --all")
 	c.Flags().BoolVar(&e.strict, "strict", false,
 		"exit with code 6 if the answer is not certain or, with --all, if a call of a workload is doubtful")
 	c.Flags().BoolVarP(&e.allNamespaces, "all-namespaces", "A", false, "check all namespaces; implies --all")
 	e.files.addFlags(c)
-	c.Flags().Var(ListValue(&e.exceptions, check.ParseException), "ignore",
+	c.Flags().Var(ListValue(&e.ignoredFindings, check.ParseException), "ignore",
 		"with --all, accept the findings with this `code`: CODE, CODE=NAMESPACE/NAME or CODE=PATH; may be repeated")
 	c.Flags().StringVar(&q.From, "from", "",
 		"source: pod/NAMESPACE/NAME, deploy/NAME, node/NAME, lan, apiserver or an address (default: any pod in the "+
@@ -113,16 +113,16 @@ func explainCommand(o *Options) *cobra.Command {
 // parseArgs reads the destination from args, and rejects invalid flag combinations. It also sets --all if another flag
 // implies it, and moves manifest paths from args to e.files.
 func (e *explainFlags) parseArgs(args []string) error {
-	e.all = e.all || e.allNamespaces || e.calls
-	args = e.files.extractPaths(args, !e.all)
+	e.checkAll = e.checkAll || e.allNamespaces || e.listCalls
+	args = e.files.extractPaths(args, !e.checkAll)
 	switch {
-	case len(args) > 1 && !e.all:
+	case len(args) > 1 && !e.checkAll:
 		return fmt.Errorf("explain takes one destination, but got %d: %s", len(args), strings.Join(args, " "))
-	case !e.all && (len(e.exceptions) > 0 || e.output == outputSARIF || e.output == outputGitHub):
+	case !e.checkAll && (len(e.ignoredFindings) > 0 || e.output == outputSARIF || e.output == outputGitHub):
 		return errors.New("--ignore, -o sarif and -o github are for findings, so they need --all")
-	case !e.all && len(args) == 0:
+	case !e.checkAll && len(args) == 0:
 		return errors.New("explain needs a destination, such as web:80, or --all to check every Service")
-	case !e.all:
+	case !e.checkAll:
 		e.query.To = args[0]
 	case len(args) > 0: // from here on, --all is set
 		return errors.New("--all and -A check every Service, so they take no destination; use -n to set the namespace of a " +
@@ -149,7 +149,7 @@ func (e *explainFlags) explainInCluster(c *cobra.Command) error {
 		return err
 	}
 
-	if e.all {
+	if e.checkAll {
 		namespace := e.effectiveNamespace(cluster.Namespace)
 		report := cluster.Check(namespace)
 		cluster.IgnoreAnnotated(c.Context(), &report, namespace)

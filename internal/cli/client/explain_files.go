@@ -20,7 +20,7 @@ func (e *explainFlags) explainFromFiles(c *cobra.Command) error {
 	}
 
 	input := e.files.buildInput(c, e.query.Namespace)
-	if e.all {
+	if e.checkAll {
 		report, err := remote.CheckFiles(c.Context(), input)
 		if err != nil {
 			return err

@@ -25,7 +25,7 @@ func flowsCommand(o *Options) *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			selector := strings.Join(args, "")
-			if cluster.usesPods() {
+			if cluster.shouldQueryPods() {
 				q := controlsocket.Query{Node: node, Namespace: namespace, Selector: selector, Output: output, Watch: watch}
 				warn := func(lost error) { fmt.Fprintln(c.ErrOrStderr(), "minato:", lost) }
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {

@@ -17,8 +17,8 @@ import (
 // Installation is the Target of a command that can query the minato pods installed in a cluster.
 type Installation struct {
 	Target
-	namespace string
-	remote    *controlsocket.Client // set by usesPods if the cluster is a `minato up` instance
+	namespace    string
+	remoteClient *controlsocket.Client // set by shouldQueryPods if the cluster is a `minato up` instance
 }
 
 // AddInstallationFlags adds the flags of AddTargetFlags and --agent-namespace to c, and stores their values in i.
@@ -28,24 +28,24 @@ func (o *Options) AddInstallationFlags(c *cobra.Command, i *Installation) {
 		"namespace in which minato is installed (default: auto-detect)")
 }
 
-// usesPods reports whether the command should query minato's pods in a cluster. If not, the command should query an
+// shouldQueryPods reports whether the command should query minato's pods in a cluster. If not, the command should query an
 // instance with printResponse. podFlags names the command's flags that apply only to pods.
-func (i *Installation) usesPods(podFlags ...string) bool {
+func (i *Installation) shouldQueryPods(podFlags ...string) bool {
 	if !i.IsCluster() {
 		return false
 	}
 	// The kubeconfig may point to a `minato up` instance. Check that, unless a flag for pods was given, and keep the
 	// client for printResponse.
 	if rejectClusterFlags(i.command, podFlags...) == nil {
-		i.remote = i.remoteInstance(i.command.Context())
+		i.remoteClient = i.remoteInstance(i.command.Context())
 	}
-	return i.remote == nil
+	return i.remoteClient == nil
 }
 
 // printResponse is like Options.printResponse, but can also reach a remote instance through its Kubernetes API.
 func (i *Installation) printResponse(ctx context.Context, path string, q url.Values, out io.Writer) error {
-	if i.remote != nil {
-		return copyResponse(ctx, i.remote, path, q, out)
+	if i.remoteClient != nil {
+		return copyResponse(ctx, i.remoteClient, path, q, out)
 	}
 	return i.options.printResponse(ctx, path, q, out)
 }

@@ -32,11 +32,11 @@ func (o *Options) Instance() (instance.Instance, error) {
 // WarnOtherInstances tells the user which instance is being used if other instances are running too. It warns at most
 // once.
 func (o *Options) WarnOtherInstances(w io.Writer) {
-	if others := o.otherRunningInstances(); len(others) > 0 && !o.warnedAboutOthers {
+	if others := o.otherRunningInstances(); len(others) > 0 && !o.warnedOtherInstances {
 		fmt.Fprintf(w, "minato: using instance %s; choose another with --name (running: %s)\n", o.Name,
 			strings.Join(others, ", "))
 	}
-	o.warnedAboutOthers = true
+	o.warnedOtherInstances = true
 }
 
 // otherRunningInstances returns the names of all running instances except the selected one.

@@ -14,8 +14,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// exitLossy is the exit code of `migrate ingress --strict` if any Ingress would behave differently or fail closed.
-const exitLossy = 3
+// exitBehaviorDiffers is the exit code of `migrate ingress --strict` if any Ingress would behave differently or fail closed.
+const exitBehaviorDiffers = 3
 
 func migrateCommand(o *Options) *cobra.Command {
 	c := &cobra.Command{Use: "migrate", Short: "Check what minato would do in another cluster, and migrate it to minato"}
@@ -99,10 +99,10 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 		return err
 	}
 
-	// The result ignores invalid objects, so a manifest error takes precedence over exitLossy.
+	// The result ignores invalid objects, so a manifest error takes precedence over exitBehaviorDiffers.
 	err = manifestErrors(migration.Errors)
 	if err == nil && f.strict && !migration.IsLossless() {
-		err = &ExitError{Code: exitLossy, Err: errors.New("something differs from ingress-nginx, or fails closed")}
+		err = &ExitError{Code: exitBehaviorDiffers, Err: errors.New("something differs from ingress-nginx, or fails closed")}
 	}
 
 	switch {

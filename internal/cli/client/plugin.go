@@ -19,15 +19,15 @@ const (
 func AdaptToBinaryName(program string, root *cobra.Command, args []string) []string {
 	switch strings.TrimSuffix(filepath.Base(program), ".exe") {
 	case pluginName:
-		nameAsPlugin(root)
+		usePluginNameInHelp(root)
 	case completionPluginName:
 		return append([]string{cobra.ShellCompRequestCmd}, args...)
 	}
 	return args
 }
 
-// nameAsPlugin makes the help texts refer to the command as "kubectl minato". A second call does nothing.
-func nameAsPlugin(root *cobra.Command) {
+// usePluginNameInHelp makes the help texts refer to the command as "kubectl minato". A second call does nothing.
+func usePluginNameInHelp(root *cobra.Command) {
 	if root.Annotations == nil {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl minato"}
 		renameExamples(root)

@@ -39,7 +39,7 @@ func showCommand(o *Options) *cobra.Command {
 
 			selector := strings.Join(args[1:], "")
 			// In an ordinary cluster, ask one of minato's pods. Only they support --pod.
-			if cluster.usesPods("pod") {
+			if cluster.shouldQueryPods("pod") {
 				q := controlsocket.Query{Node: node, Selector: selector, Output: output}
 				return cluster.withCluster(func(in *installed.Cluster) (bool, error) {
 					queriedPod, err := in.Show(c.Context(), args[0], pod, q, c.OutOrStdout())

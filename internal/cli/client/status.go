@@ -32,7 +32,7 @@ func statusCommand(o *Options) *cobra.Command {
 			text.adaptToTerminal(c, output)
 			out := c.OutOrStdout()
 			// In an ordinary cluster, ask minato's pods. Only they support --node.
-			if cluster.usesPods("node") {
+			if cluster.shouldQueryPods("node") {
 				query := controlsocket.Query{
 					Node:    node,
 					Output:  output,

@@ -57,7 +57,7 @@ func (t *Target) IsCluster() bool {
 
 	// The context is the instance's own, or there is none. The standalone plugin still uses the API if it cannot reach
 	// the control socket: the instance may belong to another user, or run on another machine.
-	return o.standalone && !isReachable(inst)
+	return o.isPluginBinary && !isReachable(inst)
 }
 
 // remoteInstance returns a client that reaches a `minato up` instance through its Kubernetes API. It returns nil for

@@ -23,7 +23,7 @@ func versionCommand() *cobra.Command {
 // versionLine returns the line that `version` and --version print. kubectl-minato omits the Kubernetes version, because
 // only minato embeds Kubernetes.
 func (o *Options) versionLine() string {
-	if o.standalone {
+	if o.isPluginBinary {
 		return version.String(pluginName)
 	}
 	return fmt.Sprintf("minato %s (Kubernetes %s, %s)", version.Release, kubeversion.Version, runtime.Version())

@@ -93,7 +93,7 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 		}
 	}
 
-	chain, err := plugins.NewFromPlugins(names, noConfig{}, init, nil)
+	chain, err := plugins.NewFromPlugins(names, emptyPluginConfig{}, init, nil)
 	if err != nil {
 		return nil, fmt.Errorf("build the admission chain: %w", err)
 	}
@@ -112,7 +112,7 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 		APIResourceConfig:    servedResources(),
 	}
 
-	controlPlaneInitializers, err := config.New(dialTransport(s.cfg.Dial), nil, s.serviceResolver(), nil)
+	controlPlaneInitializers, err := config.New(newPodTransport(s.cfg.Dial), nil, s.serviceResolver(), nil)
 	if err != nil {
 		return nil, fmt.Errorf("configure admission: %w", err)
 	}
@@ -133,7 +133,7 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 	return append(admission.PluginInitializers{generic}, controlPlaneInitializers...), nil
 }
 
-// noConfig leaves every plugin at its defaults.
-type noConfig struct{}
+// emptyPluginConfig leaves every plugin at its defaults.
+type emptyPluginConfig struct{}
 
-func (noConfig) ConfigFor(string) (io.Reader, error) { return nil, nil }
+func (emptyPluginConfig) ConfigFor(string) (io.Reader, error) { return nil, nil }

@@ -28,18 +28,18 @@ import (
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 )
 
-// proxyUser is the name of the certificate with which the API forwards requests to aggregated APIs.
-const proxyUser = "front-proxy-client"
+// frontProxyUser is the name of the certificate with which the API forwards requests to aggregated APIs.
+const frontProxyUser = "front-proxy-client"
 
 // aggregation serves APIs that run behind Services, such as metrics-server's, as parts of this API. Each group version
 // has an APIService. Upstream's aggregator, which forwards the requests, is built when the first APIService names a
 // Service.
 type aggregation struct {
-	server     *Server
-	crds       crdinformers.CustomResourceDefinitionInformer
-	config     genericapiserver.Config
-	local      http.Handler // everything that this process serves itself
-	aggregator atomic.Pointer[apiserver.APIAggregator]
+	server       *Server
+	crds         crdinformers.CustomResourceDefinitionInformer
+	config       genericapiserver.Config
+	localHandler http.Handler // everything that this process serves itself
+	aggregator   atomic.Pointer[apiserver.APIAggregator]
 }
 
 func (a *aggregation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -50,7 +50,7 @@ func (a *aggregation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		aggregator.GenericAPIServer.UnprotectedHandler().ServeHTTP(w, r)
 		return
 	}
-	a.local.ServeHTTP(w, r)
+	a.localHandler.ServeHTTP(w, r)
 }
 
 // newControllers creates the controllers for APIServices, and for the ConfigMap that tells aggregated API servers how
@@ -133,7 +133,7 @@ func (a *aggregation) startAggregatorOnDemand(ctx context.Context, services cach
 }
 
 // newAuthTrustController returns the controller that publishes the ConfigMap
-// kube-system/extension-apiserver-authentication. An aggregated API server lets the holder of a proxyUser certificate
+// kube-system/extension-apiserver-authentication. An aggregated API server lets the holder of a frontProxyUser certificate
 // act as any user. So these certificates have their own CA, which signs no certificate requests.
 func (a *aggregation) newAuthTrustController() (*clusterauthenticationtrust.Controller, error) {
 	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CACertPEM())
@@ -154,13 +154,13 @@ func (a *aggregation) newAuthTrustController() (*clusterauthenticationtrust.Cont
 			RequestHeaderUIDHeaders:          headerrequest.StaticStringSlice{"X-Remote-Uid"},
 			RequestHeaderGroupHeaders:        headerrequest.StaticStringSlice{"X-Remote-Group"},
 			RequestHeaderExtraHeaderPrefixes: headerrequest.StaticStringSlice{"X-Remote-Extra-"},
-			RequestHeaderAllowedNames:        headerrequest.StaticStringSlice{proxyUser},
+			RequestHeaderAllowedNames:        headerrequest.StaticStringSlice{frontProxyUser},
 		}, a.server.client), nil
 }
 
 // startAggregator builds upstream's aggregator in front of this process's own API.
 func (a *aggregation) startAggregator(ctx context.Context) error {
-	pair, err := a.server.proxyPKI.ClientCert("client", proxyUser)
+	pair, err := a.server.proxyPKI.ClientCert("client", frontProxyUser)
 	if err != nil {
 		return err
 	}
@@ -174,11 +174,11 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 			ProxyClientCertFile: pair.File,
 			ProxyClientKeyFile:  pair.File,
 			ServiceResolver:     a.server.serviceResolver(),
-			ProxyTransport:      dialTransport(a.server.cfg.Dial),
+			ProxyTransport:      newPodTransport(a.server.cfg.Dial),
 		},
 	}
 
-	aggregator, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.local))
+	aggregator, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.localHandler))
 	if err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
 	}

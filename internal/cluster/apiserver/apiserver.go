@@ -89,12 +89,12 @@ type Server struct {
 	crds           *apiextensions.CustomResourceDefinitions
 	lazyCRDs       *lazyCRDs
 	metricsScheme  *runtime.Scheme // the types of metrics.k8s.io
-	policyOutdated bool            // another release wrote the stored RBAC policy
+	rbacOutdated   bool            // another release wrote the stored RBAC policy
 	systemServices *systemServices
 	nodePorts      *nodePortRegistry
 	runAggregation func() // runs the controllers of aggregated APIs
 
-	secretTokens serviceaccount.TokenGenerator
+	secretTokenGenerator serviceaccount.TokenGenerator
 
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup // the API and all goroutines that use it

@@ -42,7 +42,7 @@ func (l auditLog) ProcessEvents(events ...*auditapi.Event) bool {
 
 		// Log a services/connect request when its response starts. Denied requests are not logged, because anybody could fill
 		// the log with them.
-		if o := e.ObjectRef; e.Stage == auditapi.StageResponseStarted && isConnect(o.APIGroup, o.Resource, o.Subresource) &&
+		if o := e.ObjectRef; e.Stage == auditapi.StageResponseStarted && isServiceConnect(o.APIGroup, o.Resource, o.Subresource) &&
 			e.Annotations[decisionAnnotation] == "allow" {
 			l.log.Info("connection to a Service through the API", "user", e.User.Username,
 				"request", fmt.Sprintf("%.400s", e.RequestURI), "status", e.ResponseStatus.Code)

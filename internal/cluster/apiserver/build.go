@@ -74,9 +74,9 @@ func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIS
 
 	cfg.Authorization.Authorizer = authz
 	cfg.Authentication.APIAudiences = tokens.audiences()
-	s.secretTokens = tokens.legacyGenerator
+	s.secretTokenGenerator = tokens.legacyGenerator
 	cfg.Authentication.Authenticator, err = newAuthenticator(cfg.SecureServing.ClientCA, tokens, s.client, s.informers,
-		s.expiring)
+		s.expiringClients)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIS
 	checkEtcdFeatures(ctx, s.etcd)
 	// Write the initial objects into the store before any registry reads it.
 	seeder := seeder{etcd: s.etcd, options: cfg.RESTOptionsGetter, serviceCIDRs: s.cfg.ServiceCIDRs}
-	if s.policyOutdated, err = seeder.seed(ctx); err != nil {
+	if s.rbacOutdated, err = seeder.seed(ctx); err != nil {
 		return nil, err
 	}
 
@@ -108,7 +108,7 @@ func (s *Server) configureTLS(cfg *genericapiserver.Config) error {
 		"kubernetes.default.svc." + s.cfg.ClusterDomain}
 	addrs := []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.IPv6Loopback(), s.cfg.AdvertiseAddr.Addr(),
 		apiServiceIP(s.cfg.ServiceCIDRs[0])}
-	if _, err := s.pki.ServerCert(s.serving.Name(), names, addrs); err != nil {
+	if _, err := s.pki.ServerCert(s.servingCert.Name(), names, addrs); err != nil {
 		return err
 	}
 
@@ -117,7 +117,7 @@ func (s *Server) configureTLS(cfg *genericapiserver.Config) error {
 		return fmt.Errorf("use the certificate authority: %w", err)
 	}
 
-	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.serving, ClientCA: ca}
+	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.servingCert, ClientCA: ca}
 	s.loopback = &rest.Config{
 		Host:            "https://" + s.cfg.Listeners[0].Addr().String(),
 		QPS:             -1, // no client-side rate limit
@@ -188,7 +188,7 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 	// After upstream's filters, such as authentication, a request passes the aggregation, then lazyCRDs, and then reaches
 	// the main server. New calls this function below.
 	cfg.BuildHandlerChainFunc = func(h http.Handler, c *genericapiserver.Config) http.Handler {
-		aggregation.local = s.lazyCRDs.wrapHandler(h)
+		aggregation.localHandler = s.lazyCRDs.wrapHandler(h)
 		return genericapiserver.DefaultBuildHandlerChain(aggregation, c)
 	}
 
@@ -235,21 +235,21 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Config,
 	server *genericapiserver.GenericAPIServer,
 	tokens tokenConfig, rules authorizer.RuleResolver) error {
-	kubelet, err := s.kubeletClient(s.cfg.Dial)
+	kubelet, err := s.kubeletClientConfig(s.cfg.Dial)
 	if err != nil {
 		return err
 	}
 
 	c := coreGroupBuilder{
-		options:   cfg.RESTOptionsGetter,
-		cfg:       s.cfg,
-		client:    s.client,
-		informers: s.informers,
-		authz:     cfg.Authorization.Authorizer,
-		tokens:    tokens,
-		kubelet:   kubelet,
-		transport: dialTransport(s.cfg.Dial),
-		kubelets:  s.kubeletConnections(s.cfg.Dial),
+		options:       cfg.RESTOptionsGetter,
+		cfg:           s.cfg,
+		client:        s.client,
+		informers:     s.informers,
+		authz:         cfg.Authorization.Authorizer,
+		tokens:        tokens,
+		kubeletConfig: kubelet,
+		transport:     newPodTransport(s.cfg.Dial),
+		kubeletConns:  s.kubeletConnections(s.cfg.Dial),
 	}
 
 	resources, err := c.build(ctx)
@@ -259,10 +259,10 @@ func (s *Server) installAPIGroups(ctx context.Context, cfg *genericapiserver.Con
 
 	s.nodePorts = c.nodePorts
 	s.systemServices = &systemServices{
-		cfg:        s.cfg,
-		client:     s.client,
-		clusterIPs: c.clusterIPs,
-		created:    make(chan struct{}),
+		cfg:          s.cfg,
+		client:       s.client,
+		ipAllocators: c.ipAllocators,
+		created:      make(chan struct{}),
 	}
 	info := genericapiserver.NewDefaultAPIGroupInfo("", legacyscheme.Scheme, legacyscheme.ParameterCodec,
 		legacyscheme.Codecs)

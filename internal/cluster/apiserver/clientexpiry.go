@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	minWarnedLifetime  = 90 * 24 * time.Hour // a user who asks for a shorter certificate expects it to expire
-	expiringClientTTL  = 24 * time.Hour      // how long a client is remembered after its last request
-	maxExpiringClients = 20
+	minLifetimeForWarning = 90 * 24 * time.Hour // a user who asks for a shorter certificate expects it to expire
+	expiringClientTTL     = 24 * time.Hour      // how long a client is remembered after its last request
+	maxExpiringClients    = 20
 )
 
 // expiringClients remembers the client certificates that are in use and expire soon. minato cannot renew a copy of a
@@ -45,7 +45,7 @@ func (e *expiringClients) wrapAuthenticator(certificates authenticator.Request) 
 		// Warn only about long-lived certificates, and at the earliest in the last quarter of their lifetime.
 		cert := r.TLS.PeerCertificates[0]
 		lifetime := cert.NotAfter.Sub(cert.NotBefore)
-		if lifetime >= minWarnedLifetime && time.Until(cert.NotAfter) < min(e.warnBefore, lifetime/4) {
+		if lifetime >= minLifetimeForWarning && time.Until(cert.NotAfter) < min(e.warnBefore, lifetime/4) {
 			advice := "request a new certificate"
 			if cert.Subject.CommonName == adminUser {
 				advice = "copy the cluster's kubeconfig again"
@@ -76,7 +76,7 @@ func (e *expiringClients) remember(serial, text string) {
 // ClientExpiryWarnings returns a warning for each client certificate that was used during the last day and expires
 // soon.
 func (c *Credentials) ClientExpiryWarnings() (warnings []string) {
-	e := c.expiring
+	e := c.expiringClients
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	maps.DeleteFunc(e.bySerial, func(_ string, c expiringClient) bool {

@@ -9,14 +9,14 @@ import (
 	ipallocatorcontroller "k8s.io/kubernetes/pkg/registry/core/service/ipallocator/controller"
 )
 
-// repairInterval is the same as upstream's.
-const repairInterval = 3 * time.Minute
+// clusterIPRepairInterval is the same as upstream's.
+const clusterIPRepairInterval = 3 * time.Minute
 
 // repairClusterIPs releases addresses whose Service was never created because of a crash. It runs until ctx ends. Call
 // it before the informers start, because it registers some of its own.
 func (s *Server) repairClusterIPs(ctx context.Context) {
 	networking := s.informers.Networking().V1()
-	repair := ipallocatorcontroller.NewRepairIPAddress(repairInterval, s.client, s.informers.Core().V1().Services(),
+	repair := ipallocatorcontroller.NewRepairIPAddress(clusterIPRepairInterval, s.client, s.informers.Core().V1().Services(),
 		networking.ServiceCIDRs(), delayedIPAddresses{networking.IPAddresses()})
 	stop := make(chan struct{}) // upstream's signature does not accept the receive-only ctx.Done()
 	context.AfterFunc(ctx, func() { close(stop) })
@@ -35,12 +35,12 @@ type delayedIPAddresses struct {
 }
 
 func (a delayedIPAddresses) Informer() cache.SharedIndexInformer {
-	return delayedInformer{a.IPAddressInformer.Informer()}
+	return delayedAddInformer{a.IPAddressInformer.Informer()}
 }
 
-type delayedInformer struct{ cache.SharedIndexInformer }
+type delayedAddInformer struct{ cache.SharedIndexInformer }
 
-func (i delayedInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandler,
+func (i delayedAddInformer) AddEventHandlerWithResyncPeriod(h cache.ResourceEventHandler,
 	period time.Duration) (cache.ResourceEventHandlerRegistration, error) {
 	return i.SharedIndexInformer.AddEventHandlerWithResyncPeriod(cache.ResourceEventHandlerDetailedFuncs{
 		AddFunc:    func(o any, initial bool) { time.AfterFunc(serviceCreationDelay, func() { h.OnAdd(o, initial) }) },

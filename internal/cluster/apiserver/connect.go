@@ -23,8 +23,8 @@ import (
 // connectREST is the subresource services/connect. It is a rest.Connecter, so its requests go through admission like
 // those for pods/exec.
 type connectREST struct {
-	running context.Context // ends with the API, which does not track upgraded connections
-	server  *tunnel.Server
+	serverCtx context.Context // ends with the API, which does not track upgraded connections
+	server    *tunnel.Server
 }
 
 func (connectREST) New() runtime.Object                               { return &api.Service{} }
@@ -38,7 +38,7 @@ func (c connectREST) Connect(
 	ctx context.Context, name string, _ runtime.Object, responder rest.Responder,
 ) (http.Handler, error) {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		err := c.server.Serve(c.running, w, r, request.NamespaceValue(ctx), name)
+		err := c.server.Serve(c.serverCtx, w, r, request.NamespaceValue(ctx), name)
 		status := metav1.Status{Status: metav1.StatusFailure, Code: http.StatusServiceUnavailable}
 		switch {
 		case err == nil:
@@ -56,8 +56,8 @@ func (c connectREST) Connect(
 	}), nil
 }
 
-// connectRole adds services/connect to the roles edit and admin, which may forward ports of pods already.
-func connectRole() rbacv1.ClusterRole {
+// serviceConnectRole adds services/connect to the roles edit and admin, which may forward ports of pods already.
+func serviceConnectRole() rbacv1.ClusterRole {
 	const to = "rbac.authorization.k8s.io/aggregate-to-"
 	return rbacv1.ClusterRole{
 		ObjectMeta: metav1.ObjectMeta{
@@ -78,22 +78,22 @@ func longRunningCheck() request.LongRunningRequestCheck {
 	upstream := filters.BasicLongRunningRequestCheck(sets.NewString("watch", "proxy"),
 		sets.NewString("attach", "exec", "proxy", "log", "portforward"))
 	return func(r *http.Request, i *request.RequestInfo) bool {
-		return upstream(r, i) || isConnect(i.APIGroup, i.Resource, i.Subresource) ||
+		return upstream(r, i) || isServiceConnect(i.APIGroup, i.Resource, i.Subresource) ||
 			strings.HasPrefix(i.Path, controlsocket.APIPath+"/")
 	}
 }
 
-func isConnect(group, resource, subresource string) bool {
+func isServiceConnect(group, resource, subresource string) bool {
 	return group == "" && subresource != "" && resource+"/"+subresource == tunnel.Subresource
 }
 
 // instanceHandler serves Config.InstanceHandler. It cancels requests when running is canceled, or an open dashboard
 // would delay every shutdown.
-func instanceHandler(running context.Context, h http.Handler) http.Handler {
+func instanceHandler(serverCtx context.Context, h http.Handler) http.Handler {
 	return http.StripPrefix(controlsocket.APIPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
-		defer context.AfterFunc(running, cancel)()
+		defer context.AfterFunc(serverCtx, cancel)()
 		h.ServeHTTP(w, r.WithContext(ctx))
 	}))
 }

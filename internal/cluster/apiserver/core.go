@@ -44,25 +44,25 @@ import (
 
 // coreGroupBuilder builds the resources of the core API group.
 type coreGroupBuilder struct {
-	options   generic.RESTOptionsGetter
-	cfg       Config
-	client    kubernetes.Interface
-	informers informers.SharedInformerFactory
-	authz     authorizer.Authorizer
-	tokens    tokenConfig
-	kubelet   kubeletclient.KubeletClientConfig
-	kubelets  kubeletConnections
-	transport http.RoundTripper // to pods and Services
+	options       generic.RESTOptionsGetter
+	cfg           Config
+	client        kubernetes.Interface
+	informers     informers.SharedInformerFactory
+	authz         authorizer.Authorizer
+	tokens        tokenConfig
+	kubeletConfig kubeletclient.KubeletClientConfig
+	kubeletConns  kubeletConnections
+	transport     http.RoundTripper // to pods and Services
 
-	resources  map[string]rest.Storage
-	clusterIPs map[api.IPFamily]ipallocator.Interface
-	nodePorts  *nodePortRegistry
+	resources    map[string]rest.Storage
+	ipAllocators map[api.IPFamily]ipallocator.Interface
+	nodePorts    *nodePortRegistry
 }
 
 // build returns the storage of every core resource, by path. It also sets c.clusterIPs and c.nodePorts.
 func (c *coreGroupBuilder) build(ctx context.Context) (map[string]rest.Storage, error) {
 	c.resources = map[string]rest.Storage{}
-	node, err := nodestore.NewStorage(c.options, c.kubelet, c.transport)
+	node, err := nodestore.NewStorage(c.options, c.kubeletConfig, c.transport)
 	if err != nil {
 		return nil, err
 	}
@@ -72,9 +72,9 @@ func (c *coreGroupBuilder) build(ctx context.Context) (map[string]rest.Storage, 
 	c.resources["nodes/proxy"] = node.Proxy
 
 	// Keep upstream's lookup of kubelet addresses, but connect through transports that survive a certificate renewal.
-	c.kubelets.ConnectionInfoGetter = node.KubeletConnectionInfo
-	node.Proxy.Connection = c.kubelets
-	pod, err := podstore.NewStorage(c.options, c.kubelets, c.transport, c.client.PolicyV1(), c.authz)
+	c.kubeletConns.ConnectionInfoGetter = node.KubeletConnectionInfo
+	node.Proxy.Connection = c.kubeletConns
+	pod, err := podstore.NewStorage(c.options, c.kubeletConns, c.transport, c.client.PolicyV1(), c.authz)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStor
 	// A ClusterIP is allocated by creating an IPAddress with that name. So no two Services can have the same address,
 	// and a crash leaves at most an unused IPAddress, which the repair loop deletes.
 	networking := c.informers.Networking().V1()
-	c.clusterIPs = map[api.IPFamily]ipallocator.Interface{}
+	c.ipAllocators = map[api.IPFamily]ipallocator.Interface{}
 	var families []api.IPFamily
 	for _, cidr := range c.cfg.ServiceCIDRs {
 		ips, err := ipallocator.NewMetaAllocator(c.client.NetworkingV1(), networking.ServiceCIDRs(), networking.IPAddresses(),
@@ -127,7 +127,7 @@ func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStor
 			return fmt.Errorf("make the ClusterIP allocator: %w", err)
 		}
 		families = append(families, ips.IPFamily())
-		c.clusterIPs[ips.IPFamily()] = ips
+		c.ipAllocators[ips.IPFamily()] = ips
 	}
 
 	ports, err := portallocator.NewInMemory(c.cfg.NodePortRange.toUtilPortRange())
@@ -141,7 +141,7 @@ func (c *coreGroupBuilder) addServices(ctx context.Context, pod podstore.PodStor
 		return err
 	}
 
-	svc, status, proxy, err := servicestore.NewREST(c.options, families[0], c.clusterIPs, ports, backends, pod.Pod,
+	svc, status, proxy, err := servicestore.NewREST(c.options, families[0], c.ipAllocators, ports, backends, pod.Pod,
 		c.transport)
 	if err != nil {
 		return err
@@ -270,8 +270,8 @@ func (c *coreGroupBuilder) addIndependentResources() error {
 // apiServiceIP returns the ClusterIP of the kubernetes Service.
 func apiServiceIP(services netip.Prefix) netip.Addr { return services.Masked().Addr().Next() }
 
-// dialTransport returns the transport to pods and Services. It cannot verify their certificates, because their
+// newPodTransport returns the transport to pods and Services. It cannot verify their certificates, because their
 // authorities are unknown here.
-func dialTransport(dial func(context.Context, string, string) (net.Conn, error)) *http.Transport {
+func newPodTransport(dial func(context.Context, string, string) (net.Conn, error)) *http.Transport {
 	return &http.Transport{DialContext: dial, TLSClientConfig: insecureTLS(), IdleConnTimeout: 30 * time.Second}
 }

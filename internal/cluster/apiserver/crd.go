@@ -26,10 +26,10 @@ func (s *Server) buildCRDServer(main *genericapiserver.Config) (*apiextensions.C
 	config := apiextensions.Config{
 		GenericConfig: &genericapiserver.RecommendedConfig{Config: cfg, SharedInformerFactory: s.informers},
 		ExtraConfig: apiextensions.ExtraConfig{
-			CRDRESTOptionsGetter: customOptions{s.store, s.lazyCRDs},
+			CRDRESTOptionsGetter: customResourceOptions{s.store, s.lazyCRDs},
 			MasterCount:          1,
 			ServiceResolver:      s.serviceResolver(),
-			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(dialTransport(s.cfg.Dial), nil, s.loopback,
+			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(newPodTransport(s.cfg.Dial), nil, s.loopback,
 				nil),
 		},
 	}

@@ -32,11 +32,11 @@ const (
 // Credentials holds the certificates of the instance, and makes client configurations from them. Its methods are safe
 // for concurrent use.
 type Credentials struct {
-	pki      *pki.Authority
-	proxyPKI *pki.Authority // see aggregation.newAuthTrustController
-	serving  *servingCertificate
-	expiring *expiringClients
-	loopback *rest.Config // has all permissions; valid only in this process and until it ends
+	pki             *pki.Authority
+	proxyPKI        *pki.Authority // see aggregation.newAuthTrustController
+	servingCert     *servingCertificate
+	expiringClients *expiringClients
+	loopback        *rest.Config // has all permissions; valid only in this process and until it ends
 }
 
 // openCredentials opens the certificate authorities. Call it before the store is opened, because it takes an existing
@@ -73,10 +73,10 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	}
 
 	return &Credentials{
-		pki:      authority,
-		proxyPKI: proxies,
-		serving:  &servingCertificate{pki: authority},
-		expiring: &expiringClients{warnBefore: authority.Lifetime / 4},
+		pki:             authority,
+		proxyPKI:        proxies,
+		servingCert:     &servingCertificate{pki: authority},
+		expiringClients: &expiringClients{warnBefore: authority.Lifetime / 4},
 	}, nil
 }
 
@@ -110,10 +110,10 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
 		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set
 		return &renewingTransport{
-			pki:  c.pki,
-			name: "client-" + name,
-			dial: dial,
-			tls:  verifyingTLSConfig(c.pki.CertPool(), "localhost"),
+			pki:      c.pki,
+			certName: "client-" + name,
+			dial:     dial,
+			tls:      verifyingTLSConfig(c.pki.CertPool(), "localhost"),
 		}
 	}
 	return cfg, nil
@@ -170,8 +170,8 @@ func (c *Credentials) IssueKubeletCert(node string, addrs ...netip.Addr) (tls.Ce
 // kube-apiserver-kubelet-client in the group system:masters.
 func (c *Credentials) ClientCA() *x509.CertPool { return c.pki.CertPool() }
 
-// kubeletClient returns the configuration with which the API connects to kubelets, for logs, exec and the like.
-func (c *Credentials) kubeletClient(dial utilnet.DialFunc) (kubeletclient.KubeletClientConfig, error) {
+// kubeletClientConfig returns the configuration with which the API connects to kubelets, for logs, exec and the like.
+func (c *Credentials) kubeletClientConfig(dial utilnet.DialFunc) (kubeletclient.KubeletClientConfig, error) {
 	pair, err := c.pki.ClientCert("client-kubelet", kubeletUser, user.SystemPrivilegedGroup)
 	if err != nil {
 		return kubeletclient.KubeletClientConfig{}, err

@@ -14,8 +14,8 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// saveTimeout limits how long a stopping API waits to save the last heartbeats.
-const saveTimeout = 2 * time.Second
+// leaseSaveTimeout limits how long a stopping API waits to save the last heartbeats.
+const leaseSaveTimeout = 2 * time.Second
 
 // newClient returns the store client for one resource, its compactor, and a function that closes the client. Leases are
 // served from a mirror in memory, because writing every node heartbeat would wear out an SD card.
@@ -41,7 +41,7 @@ func (b storageBackend) newClient(cfg *storagebackend.ConfigForResource, prefix 
 	}
 
 	return mirror.Client(), mirror, func() {
-		ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), leaseSaveTimeout)
 		defer cancel()
 		if err := mirror.Close(ctx); err != nil {
 			klog.ErrorS(err, "saving the Leases of the nodes failed; their kubelets renew them at the next start")

@@ -12,7 +12,7 @@ import (
 // addHooks adds the hooks that run once the API listens, and the checks that must succeed before it is ready.
 func (s *Server) addHooks(server *genericapiserver.GenericAPIServer) error {
 	hooks := map[string]genericapiserver.PostStartHookFunc{"storage-readiness": server.StorageReadinessHook.Hook}
-	if s.policyOutdated {
+	if s.rbacOutdated {
 		hooks[rbacrest.PostStartHookName] = s.reconcileRBAC
 	}
 

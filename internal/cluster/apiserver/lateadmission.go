@@ -15,34 +15,34 @@ import (
 
 // lazyAdmission builds admission plugins when they are needed for the first time.
 type lazyAdmission struct {
-	server *Server
-	ctx    context.Context // of the server
-	init   admission.PluginInitializer
+	server      *Server
+	ctx         context.Context // of the server
+	initializer admission.PluginInitializer
 }
 
 // register adds a placeholder for one of upstream's plugins. The real plugin is built only once the API has an object
 // of the resource configuredBy.
 func (l lazyAdmission) register(plugins *admission.Plugins, name string, register func(*admission.Plugins),
-	configuredBy schema.GroupResource) error {
-	found, err := l.server.etcd.Get(l.ctx, path.Join(keyPrefix, resourcePrefix(configuredBy))+"/",
+	configResource schema.GroupResource) error {
+	found, err := l.server.etcd.Get(l.ctx, path.Join(keyPrefix, resourcePrefix(configResource))+"/",
 		clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
-		return fmt.Errorf("look for %s: %w", configuredBy, err)
+		return fmt.Errorf("look for %s: %w", configResource, err)
 	}
 
 	p := &lazyPlugin{
-		configuredBy: configuredBy,
+		configResource: configResource,
 		build: sync.OnceValues(func() (admission.Interface, error) {
 			upstream := admission.NewPlugins()
 			register(upstream)
-			plugin, err := upstream.InitPlugin(name, nil, l.init)
+			plugin, err := upstream.InitPlugin(name, nil, l.initializer)
 			l.server.informers.Start(l.ctx.Done()) // start the informers that the plugin has just registered
 			return plugin, err
 		}),
 	}
 
 	// If such objects are stored from an earlier run, the plugin is needed from the first request on.
-	p.needed.Store(found.Count > 0)
+	p.isConfigured.Store(found.Count > 0)
 	plugins.Register(name, func(io.Reader) (admission.Interface, error) { return p, nil })
 	return nil
 }
@@ -50,19 +50,19 @@ func (l lazyAdmission) register(plugins *admission.Plugins, name string, registe
 // lazyPlugin stands in for an admission plugin until the first object that configures the plugin is created. Most
 // clusters have no such object, and so never pay for the plugin's informers and expression compiler.
 type lazyPlugin struct {
-	configuredBy schema.GroupResource
-	needed       atomic.Bool
-	build        func() (admission.Interface, error)
+	configResource schema.GroupResource
+	isConfigured   atomic.Bool
+	build          func() (admission.Interface, error)
 }
 
 func (*lazyPlugin) Handles(admission.Operation) bool { return true }
 
 // pluginFor returns upstream's plugin if it handles the request, and otherwise nil.
 func (p *lazyPlugin) pluginFor(a admission.Attributes) (admission.Interface, error) {
-	if a.GetOperation() == admission.Create && a.GetResource().GroupResource() == p.configuredBy {
-		p.needed.Store(true)
+	if a.GetOperation() == admission.Create && a.GetResource().GroupResource() == p.configResource {
+		p.isConfigured.Store(true)
 	}
-	if !p.needed.Load() {
+	if !p.isConfigured.Load() {
 		return nil, nil
 	}
 	plugin, err := p.build()

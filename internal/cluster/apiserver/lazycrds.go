@@ -23,9 +23,9 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 )
 
-// anyVersion is the resource version reported for an unused kind. A watch from this version first sends all existing
+// anyResourceVersion is the resource version reported for an unused kind. A watch from this version first sends all existing
 // objects, so a client that got an empty list misses nothing.
-const anyVersion = "0"
+const anyResourceVersion = "0"
 
 // lazyCRDs answers this process's own lists and watches of custom resources that nobody has used yet. This saves
 // memory: at the first request for a kind, upstream compiles all its schemas and CEL rules, and keeps them. The garbage
@@ -99,7 +99,7 @@ func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 
 		json.NewEncoder(w).Encode(metav1.List{
 			TypeMeta: list,
-			ListMeta: metav1.ListMeta{ResourceVersion: anyVersion},
+			ListMeta: metav1.ListMeta{ResourceVersion: anyResourceVersion},
 			Items:    []runtime.RawExtension{},
 		}) // an error means that the client has disconnected
 	})
@@ -128,7 +128,7 @@ func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiext
 	if !ok || (client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
 		return nil
 	}
-	if v := r.URL.Query().Get("resourceVersion"); v != "" && v != anyVersion {
+	if v := r.URL.Query().Get("resourceVersion"); v != "" && v != anyResourceVersion {
 		return nil
 	}
 
@@ -158,7 +158,7 @@ func (d *lazyCRDs) serveEmptyWatch(
 	w http.ResponseWriter, r *http.Request, kind metav1.TypeMeta, activated <-chan struct{},
 ) {
 	// Send bookmarks, because a reflector treats a short watch without any event as a failure, and backs off.
-	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyVersion}}
+	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyResourceVersion}}
 	sendBookmark := func() {
 		if r.URL.Query().Get("allowWatchBookmarks") == "true" {
 			json.NewEncoder(w).Encode(metav1.WatchEvent{

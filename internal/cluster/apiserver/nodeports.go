@@ -25,7 +25,7 @@ func (r PortRange) toUtilPortRange() utilnet.PortRange {
 // two updates of a Service race, the retried one can leak a port, or release a port that is still in use.
 func (s *Server) repairNodePorts(ctx context.Context) {
 	interval := portRepairInterval
-	repair := portcontroller.NewRepair(interval, servicesWithPorts{s.client.CoreV1().Services(""), ctx},
+	repair := portcontroller.NewRepair(interval, nodePortServiceClient{s.client.CoreV1().Services(""), ctx},
 		s.client.EventsV1(), s.cfg.NodePortRange.toUtilPortRange(), s.nodePorts)
 	stop := make(chan struct{})
 	context.AfterFunc(ctx, func() { close(stop) })
@@ -77,14 +77,14 @@ func (p *nodePortRegistry) CreateOrUpdate(repaired *api.RangeAllocation) error {
 	return nil
 }
 
-// servicesWithPorts lists only the Services that can have NodePorts, and stops with the API.
-type servicesWithPorts struct {
+// nodePortServiceClient lists only the Services that can have NodePorts, and stops with the API.
+type nodePortServiceClient struct {
 	corev1client.ServiceInterface
 	ctx context.Context
 }
 
-func (s servicesWithPorts) Services(string) corev1client.ServiceInterface { return s }
+func (s nodePortServiceClient) Services(string) corev1client.ServiceInterface { return s }
 
-func (s servicesWithPorts) List(context.Context, metav1.ListOptions) (*corev1.ServiceList, error) {
+func (s nodePortServiceClient) List(context.Context, metav1.ListOptions) (*corev1.ServiceList, error) {
 	return s.ServiceInterface.List(s.ctx, metav1.ListOptions{FieldSelector: "spec.type!=ClusterIP"})
 }

@@ -28,10 +28,10 @@ const openAPIPath = "/openapi/v3"
 // hashes, upstream builds all documents at the start and keeps them (about 25 MB). This server hashes the inputs of a
 // document instead, and builds the document only on request.
 type openAPIServer struct {
-	groups map[string]openAPIDocument // documents of built-in groups, by path, such as apis/apps/v1
-	crds   crdlisters.CustomResourceDefinitionLister
+	builtinDocs map[string]openAPIDocument // documents of built-in groups, by path, such as apis/apps/v1
+	crds        crdlisters.CustomResourceDefinitionLister
 
-	building sync.Mutex // a document needs up to 50 MB while it is built, and every pod may request some
+	buildMu sync.Mutex // a document needs up to 50 MB while it is built, and every pod may request some
 }
 
 type openAPIDocument struct {
@@ -42,15 +42,15 @@ type openAPIDocument struct {
 // installOpenAPI serves the OpenAPI documents of the main server and of the CRD server.
 func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *common.OpenAPIV3Config) {
 	cfg.Definitions = nil // frees 5 MB; each build of a document creates its own definitions
-	d := &openAPIServer{groups: map[string]openAPIDocument{}, crds: s.lazyCRDs.crds}
+	d := &openAPIServer{builtinDocs: map[string]openAPIDocument{}, crds: s.lazyCRDs.crds}
 
 	// Register one lazily built document for each API path of the two servers.
 	var services []*restful.WebService
 	for _, service := range append(server.Handler.GoRestfulContainer.RegisteredWebServices(),
 		s.crds.GenericAPIServer.Handler.GoRestfulContainer.RegisteredWebServices()...) {
 		path := strings.Trim(service.RootPath(), "/")
-		if _, ok := d.groups[path]; !ok { // both servers have /version
-			d.groups[path] = openAPIDocument{hashRoutes(service), func() (*spec3.OpenAPI, error) {
+		if _, ok := d.builtinDocs[path]; !ok { // both servers have /version
+			d.builtinDocs[path] = openAPIDocument{hashRoutes(service), func() (*spec3.OpenAPI, error) {
 				return builder3.BuildOpenAPISpecFromRoutes(restfuladapter.AdaptWebServices([]*restful.WebService{service}), cfg)
 			}}
 			services = append(services, service)
@@ -60,10 +60,10 @@ func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *
 	server.Handler.NonGoRestfulMux.Handle(openAPIPath, http.HandlerFunc(d.serveIndex))
 	server.Handler.NonGoRestfulMux.HandlePrefix(openAPIPath+"/", http.HandlerFunc(d.serveDocument))
 	server.Handler.NonGoRestfulMux.Handle("/openapi/v2", &openAPIV2Handler{
-		documents: d,
-		services:  services,
-		namer:     s.definitionNamer(),
-		crds:      d.crds,
+		v3Server: d,
+		services: services,
+		namer:    s.definitionNamer(),
+		crds:     d.crds,
 	})
 }
 
@@ -80,8 +80,8 @@ func hashRoutes(service *restful.WebService) string {
 
 func (d *openAPIServer) serveIndex(w http.ResponseWriter, _ *http.Request) {
 	index := handler3.OpenAPIV3Discovery{Paths: map[string]handler3.OpenAPIV3DiscoveryGroupVersion{}}
-	all := customDocuments(d.crds)
-	maps.Copy(all, d.groups)
+	all := crdDocuments(d.crds)
+	maps.Copy(all, d.builtinDocs)
 	for path, doc := range all {
 		index.Paths[path] = handler3.OpenAPIV3DiscoveryGroupVersion{ServerRelativeURL: doc.url(path)}
 	}
@@ -95,9 +95,9 @@ func (doc openAPIDocument) url(path string) string {
 
 func (d *openAPIServer) serveDocument(w http.ResponseWriter, r *http.Request) {
 	path := strings.TrimPrefix(r.URL.Path, openAPIPath+"/")
-	doc, ok := d.groups[path]
+	doc, ok := d.builtinDocs[path]
 	if !ok {
-		doc, ok = customDocuments(d.crds)[path]
+		doc, ok = crdDocuments(d.crds)[path]
 	}
 	if !ok {
 		http.NotFound(w, r)
@@ -149,8 +149,8 @@ func acceptsProtobuf(r *http.Request) bool {
 // encode builds a document in the format that the client accepts.
 func (d *openAPIServer) encode(r *http.Request, version string, toProtobuf func([]byte) ([]byte, error),
 	build func() (any, error)) encodedDocument {
-	d.building.Lock()
-	defer d.building.Unlock()
+	d.buildMu.Lock()
+	defer d.buildMu.Unlock()
 
 	built, err := build()
 	if err != nil {

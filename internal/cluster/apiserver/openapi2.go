@@ -29,10 +29,10 @@ import (
 // applies an existing custom resource, so that form is cached (about 2 MB). The JSON form is only for client
 // generators, and is not cached.
 type openAPIV2Handler struct {
-	documents *openAPIServer
-	services  []*restful.WebService
-	namer     *apiopenapi.DefinitionNamer
-	crds      crdlisters.CustomResourceDefinitionLister
+	v3Server *openAPIServer
+	services []*restful.WebService
+	namer    *apiopenapi.DefinitionNamer
+	crds     crdlisters.CustomResourceDefinitionLister
 
 	mu         sync.Mutex // held while a document is built, so that clients do not build the same one
 	cached     encodedDocument
@@ -63,7 +63,7 @@ func (v *openAPIV2Handler) document(
 	if acceptsProtobuf(r) && tag == v.cachedETag {
 		return v.cached
 	}
-	e := v.documents.encode(r, "v2", handler.ToProtoBinary, func() (any, error) { return v.build(crds) })
+	e := v.v3Server.encode(r, "v2", handler.ToProtoBinary, func() (any, error) { return v.build(crds) })
 	if acceptsProtobuf(r) && e.err == nil {
 		v.cached = e
 		v.cachedETag = tag

@@ -15,8 +15,8 @@ import (
 	"minato/internal/cluster/apiserver/kubeversion"
 )
 
-// customDocuments returns the OpenAPI v3 documents of custom resources, by path.
-func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[string]openAPIDocument {
+// crdDocuments returns the OpenAPI v3 documents of custom resources, by path.
+func crdDocuments(lister crdlisters.CustomResourceDefinitionLister) map[string]openAPIDocument {
 	crds, _ := lister.List(labels.Everything()) // a lister has no errors
 	type groupVersion struct{ group, version string }
 	crdsByVersion := map[groupVersion]map[string]*apiextensionsv1.CustomResourceDefinition{}
@@ -39,13 +39,13 @@ func customDocuments(lister crdlisters.CustomResourceDefinitionLister) map[strin
 		for _, name := range slices.Sorted(maps.Keys(crdsByName)) {
 			sorted = append(sorted, crdsByName[name])
 		}
-		all["apis/"+gv.group+"/"+gv.version] = customDocument(sorted, gv.version)
+		all["apis/"+gv.group+"/"+gv.version] = crdDocument(sorted, gv.version)
 	}
 	return all
 }
 
-// customDocument returns the document of one version of the CRDs of a group.
-func customDocument(crds []*apiextensionsv1.CustomResourceDefinition, version string) openAPIDocument {
+// crdDocument returns the document of one version of the CRDs of a group.
+func crdDocument(crds []*apiextensionsv1.CustomResourceDefinition, version string) openAPIDocument {
 	h := sha256.New()
 	fmt.Fprintln(h, kubeversion.Version)
 	for _, crd := range crds {

@@ -23,7 +23,7 @@ type rbacPolicy rbacrest.PolicyData
 // metrics and of services/connect.
 func bootstrapPolicy() rbacPolicy {
 	roles := append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...)
-	roles = append(roles, agentRole(), metricsReaderRole(), connectRole())
+	roles = append(roles, agentRole(), metricsReaderRole(), serviceConnectRole())
 
 	// Upstream authorizes nodes with its Node authorizer, which is not used here.
 	nodes := rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: user.NodesGroup}
@@ -40,9 +40,9 @@ func bootstrapPolicy() rbacPolicy {
 		RoleBindings:        maps.Clone(bootstrappolicy.NamespaceRoleBindings()),
 	}
 
-	role, binding := poolRole()
-	p.Roles[poolNamespace] = []rbacv1.Role{role}
-	p.RoleBindings[poolNamespace] = []rbacv1.RoleBinding{binding}
+	role, binding := metalLBStatusRole()
+	p.Roles[metalLBNamespace] = []rbacv1.Role{role}
+	p.RoleBindings[metalLBNamespace] = []rbacv1.RoleBinding{binding}
 	return p
 }
 
@@ -87,7 +87,7 @@ func (s *Server) reconcileRBAC(h genericapiserver.PostStartHookContext) error {
 	if err := data.EnsureRBACPolicy()(h); err != nil {
 		return err
 	}
-	if _, err := s.etcd.Put(h, policyKey, p.fingerprint()); err != nil {
+	if _, err := s.etcd.Put(h, rbacFingerprintKey, p.fingerprint()); err != nil {
 		return fmt.Errorf("record the policy: %w", err)
 	}
 	return nil
@@ -117,9 +117,9 @@ func metricsReaderRole() rbacv1.ClusterRole {
 	return role
 }
 
-// poolRole lets an agent write MetalLB's status objects, which say which nodes announce a Service.
-func poolRole() (rbacv1.Role, rbacv1.RoleBinding) {
-	name := metav1.ObjectMeta{Namespace: poolNamespace, Name: "minato:agent"}
+// metalLBStatusRole lets an agent write MetalLB's status objects, which say which nodes announce a Service.
+func metalLBStatusRole() (rbacv1.Role, rbacv1.RoleBinding) {
+	name := metav1.ObjectMeta{Namespace: metalLBNamespace, Name: "minato:agent"}
 	role := rbacv1.Role{
 		ObjectMeta: name,
 		Rules: []rbacv1.PolicyRule{{

@@ -30,7 +30,7 @@ func (s *Server) runCertRenewal(ctx context.Context) {
 
 		renewed, err := s.pki.Renew()
 		if renewed {
-			s.serving.notify()
+			s.servingCert.notify()
 			s.cfg.Log.Info("renewed certificates")
 		}
 
@@ -85,10 +85,10 @@ func (c *servingCertificate) notify() {
 // at every request, so new requests need new connections after a renewal. Unlike client-go's own rotation, it lets
 // running requests finish.
 type renewingTransport struct {
-	pki  *pki.Authority
-	name string
-	dial utilnet.DialFunc
-	tls  *tls.Config
+	pki      *pki.Authority
+	certName string
+	dial     utilnet.DialFunc
+	tls      *tls.Config
 
 	mu        sync.Mutex
 	cert      *tls.Certificate
@@ -105,7 +105,7 @@ func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if _, cert := t.pki.CurrentCert(t.name); cert != t.cert {
+	if _, cert := t.pki.CurrentCert(t.certName); cert != t.cert {
 		if t.transport != nil {
 			t.transport.CloseIdleConnections()
 		}
@@ -137,12 +137,12 @@ type kubeletConnections struct {
 func (c *Credentials) kubeletConnections(dial utilnet.DialFunc) kubeletConnections {
 	return kubeletConnections{
 		secure: &renewingTransport{
-			pki:  c.pki,
-			name: "client-kubelet",
-			dial: dial,
-			tls:  verifyingTLSConfig(c.pki.CertPool(), ""),
+			pki:      c.pki,
+			certName: "client-kubelet",
+			dial:     dial,
+			tls:      verifyingTLSConfig(c.pki.CertPool(), ""),
 		},
-		insecure: &renewingTransport{pki: c.pki, name: "client-kubelet", dial: dial, tls: insecureTLS()},
+		insecure: &renewingTransport{pki: c.pki, certName: "client-kubelet", dial: dial, tls: insecureTLS()},
 	}
 }
 

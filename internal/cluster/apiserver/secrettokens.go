@@ -12,7 +12,7 @@ import (
 // Upstream calls these tokens legacy, and gives them an issuer of their own.
 
 // SecretTokenGenerator returns the signer for the tokens in Secrets.
-func (s *Server) SecretTokenGenerator() serviceaccount.TokenGenerator { return s.secretTokens }
+func (s *Server) SecretTokenGenerator() serviceaccount.TokenGenerator { return s.secretTokenGenerator }
 
 // newLegacyAuthenticator returns an authenticator for the tokens in Secrets.
 func (t tokenConfig) newLegacyAuthenticator(getter serviceaccount.ServiceAccountTokenGetter,

@@ -36,9 +36,9 @@ import (
 // systemNamespaces exist from the start. They include MetalLB's namespace, so that manifests that configure MetalLB can
 // be applied to a new cluster.
 var systemNamespaces = []string{metav1.NamespaceDefault, metav1.NamespaceSystem, metav1.NamespacePublic,
-	corev1.NamespaceNodeLease, poolNamespace}
+	corev1.NamespaceNodeLease, metalLBNamespace}
 
-const poolNamespace = "metallb-system"
+const metalLBNamespace = "metallb-system"
 
 // seedObject is one object that must exist before the API serves.
 type seedObject struct {
@@ -49,12 +49,12 @@ type seedObject struct {
 	}
 }
 
-// policyKey is the etcd key that holds the fingerprint of the stored RBAC policy.
-const policyKey = "/minato/policy"
+// rbacFingerprintKey is the etcd key that holds the fingerprint of the stored RBAC policy.
+const rbacFingerprintKey = "/minato/policy"
 
-// storageClassKey exists if the default StorageClass was created once. If the user deletes that class, it must not be
+// storageClassCreatedKey exists if the default StorageClass was created once. If the user deletes that class, it must not be
 // created again: Kubernetes prefers the newest default class, so it would override the user's own.
-const storageClassKey = "/minato/storage-class"
+const storageClassCreatedKey = "/minato/storage-class"
 
 // seeder writes the objects that a cluster starts with into the store.
 type seeder struct {
@@ -64,14 +64,14 @@ type seeder struct {
 }
 
 // seed writes the objects that do not exist yet. It writes them in one transaction, because creating some 190 objects
-// through the API would take most of a second. policyOutdated reports whether the stored RBAC policy is that of another
+// through the API would take most of a second. rbacOutdated reports whether the stored RBAC policy is that of another
 // release.
-func (s seeder) seed(ctx context.Context) (policyOutdated bool, err error) {
+func (s seeder) seed(ctx context.Context) (rbacOutdated bool, err error) {
 	policy := bootstrapPolicy()
 	objects := append(s.initialObjects(), policy.seedObjects()...)
 	// Look everything up at once. Response 0 is the policy's fingerprint, 1 is the StorageClass marker, and the objects
 	// follow from index 2.
-	lookups := []clientv3.Op{clientv3.OpGet(policyKey), clientv3.OpGet(storageClassKey, clientv3.WithCountOnly())}
+	lookups := []clientv3.Op{clientv3.OpGet(rbacFingerprintKey), clientv3.OpGet(storageClassCreatedKey, clientv3.WithCountOnly())}
 	for _, o := range objects {
 		lookups = append(lookups, clientv3.OpGet(o.key(), clientv3.WithCountOnly()))
 	}
@@ -83,14 +83,14 @@ func (s seeder) seed(ctx context.Context) (policyOutdated bool, err error) {
 
 	var writes []clientv3.Op
 	if storedPolicy := found.Responses[0].GetResponseRange().Kvs; len(storedPolicy) == 0 {
-		writes = append(writes, clientv3.OpPut(policyKey, policy.fingerprint()))
+		writes = append(writes, clientv3.OpPut(rbacFingerprintKey, policy.fingerprint()))
 	} else {
-		policyOutdated = string(storedPolicy[0].Value) != policy.fingerprint()
+		rbacOutdated = string(storedPolicy[0].Value) != policy.fingerprint()
 	}
 
 	hadClass := found.Responses[1].GetResponseRange().Count > 0
 	if !hadClass {
-		writes = append(writes, clientv3.OpPut(storageClassKey, ""))
+		writes = append(writes, clientv3.OpPut(storageClassCreatedKey, ""))
 	}
 
 	// Add the missing objects, but never recreate a default StorageClass that the user has deleted.
@@ -111,7 +111,7 @@ func (s seeder) seed(ctx context.Context) (policyOutdated bool, err error) {
 	if _, err := s.etcd.Txn(ctx).Then(writes...).Commit(); err != nil {
 		return false, fmt.Errorf("write the cluster's first objects: %w", err)
 	}
-	return policyOutdated, s.checkServiceCIDRs(ctx)
+	return rbacOutdated, s.checkServiceCIDRs(ctx)
 }
 
 // checkServiceCIDRs refuses ranges of ClusterIPs that differ from those with which the instance was created. Existing

@@ -24,16 +24,16 @@ import (
 // Intervals between two checks of the system's Services: short until the Services exist, then as long as upstream's. A
 // deletion triggers a check at once.
 const (
-	initialCheckInterval = 20 * time.Millisecond
-	checkInterval        = 10 * time.Second
+	initialServiceCheckInterval = 20 * time.Millisecond
+	serviceCheckInterval        = 10 * time.Second
 )
 
 // systemServices maintains the Services default/kubernetes, with its endpoints, and kube-system/kube-dns.
 type systemServices struct {
-	cfg        Config
-	client     kubernetes.Interface
-	clusterIPs map[api.IPFamily]ipallocator.Interface
-	created    chan struct{} // closed when the Services exist
+	cfg          Config
+	client       kubernetes.Interface
+	ipAllocators map[api.IPFamily]ipallocator.Interface
+	created      chan struct{} // closed when the Services exist
 }
 
 // run creates the Services, and creates them again after a deletion, until ctx ends.
@@ -46,7 +46,7 @@ func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInfo
 
 	endpoints := reconcilers.NewMasterCountEndpointReconciler(1,
 		reconcilers.NewEndpointsAdapter(s.client.CoreV1(), s.client.DiscoveryV1()))
-	interval := initialCheckInterval
+	interval := initialServiceCheckInterval
 	for {
 		select {
 		case <-ctx.Done():
@@ -57,8 +57,8 @@ func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInfo
 
 		dns, err := s.ensure(ctx, endpoints)
 		// At the first success, report that the Services exist, and check less often from then on.
-		if err == nil && interval == initialCheckInterval {
-			interval = checkInterval
+		if err == nil && interval == initialServiceCheckInterval {
+			interval = serviceCheckInterval
 			close(s.created)
 		}
 		if err == nil { // readiness does not depend on the annotation, because a webhook may refuse the update
@@ -111,7 +111,7 @@ func (s *systemServices) updateHostAnnotation(ctx context.Context, dns *corev1.S
 
 // checkAllocators returns an error until ClusterIPs of every IP family can be allocated.
 func (s *systemServices) checkAllocators() error {
-	for _, ips := range s.clusterIPs {
+	for _, ips := range s.ipAllocators {
 		if _, err := ips.DryRun().AllocateNext(); err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ func TestServicesWaitForAddressesOfEveryFamily(t *testing.T) {
 			ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")},
 			DNSAddrs:      []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("fd00:10:96::a")},
 		},
-		clusterIPs: map[api.IPFamily]ipallocator.Interface{api.IPv4Protocol: ready("10.96.0.0/24"),
+		ipAllocators: map[api.IPFamily]ipallocator.Interface{api.IPv4Protocol: ready("10.96.0.0/24"),
 			api.IPv6Protocol: &ipallocator.Allocator{}},
 	}
 	endpoints := reconcilers.NewMasterCountEndpointReconciler(1,
@@ -41,7 +41,7 @@ func TestServicesWaitForAddressesOfEveryFamily(t *testing.T) {
 	if _, err := s.ensure(t.Context(), endpoints); err == nil || len(client.Actions()) > 0 {
 		t.Fatalf("the API was asked %d times before there were addresses: %v", len(client.Actions()), err)
 	}
-	s.clusterIPs[api.IPv6Protocol] = ready("fd00:10:96::/112")
+	s.ipAllocators[api.IPv6Protocol] = ready("fd00:10:96::/112")
 	if _, err := s.ensure(t.Context(), endpoints); err != nil || len(client.Actions()) == 0 {
 		t.Fatalf("the Services were not made: %v", err)
 	}

@@ -77,14 +77,14 @@ var cachedResources = sets.New(
 	"services", "statefulsets",
 )
 
-// customOptions configures how custom resources are stored: unchanged, as JSON.
-type customOptions struct {
+// customResourceOptions configures how custom resources are stored: unchanged, as JSON.
+type customResourceOptions struct {
 	store    *store.Store
 	lazyCRDs *lazyCRDs
 }
 
 // GetRESTOptions implements generic.RESTOptionsGetter.
-func (o customOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
+func (o customResourceOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
 	rest := restOptions(o.store, gr, storagebackend.NewDefaultConfig(keyPrefix, unstructured.UnstructuredJSONScheme))
 	// Upstream creates the storage at the first real request for a kind. From then on, lazyCRDs must stop answering for
 	// it.

@@ -13,13 +13,13 @@ import (
 	"minato/internal/cluster/apiserver/metrics"
 )
 
-// summaryTimeout limits how long one unreachable node delays a request for the metrics of all nodes.
-const summaryTimeout = 2 * time.Second
+// kubeletSummaryTimeout limits how long one unreachable node delays a request for the metrics of all nodes.
+const kubeletSummaryTimeout = 2 * time.Second
 
 // metricsSource returns the source of metrics.k8s.io: the kubelets, reached through the API's own proxy.
 func metricsSource(client kubernetes.Interface, inf informers.SharedInformerFactory) metrics.Source {
 	summary := func(ctx context.Context, node string) (*stats.Summary, error) {
-		ctx, cancel := context.WithTimeout(ctx, summaryTimeout)
+		ctx, cancel := context.WithTimeout(ctx, kubeletSummaryTimeout)
 		defer cancel()
 		data, err := client.CoreV1().RESTClient().Get().Resource("nodes").Name(node).SubResource("proxy").
 			Suffix("stats/summary").DoRaw(ctx)

@@ -14,11 +14,11 @@ import (
 	"minato/internal/cluster/cni/plugin"
 )
 
-// bin contains the plugin if cmd/minato-cni was built into this directory before this package. A plain `go build`
+// embeddedPlugin contains the plugin if cmd/minato-cni was built into this directory before this package. A plain `go build`
 // embeds only a placeholder, and the running binary then acts as the plugin.
 //
 //go:embed bin
-var bin embed.FS
+var embeddedPlugin embed.FS
 
 // Install writes the plugin and its configuration atomically, so that a running containerd never reads an incomplete
 // file. network is the name of the CNI network, which is also part of the names of the runtime's cache files. socket is
@@ -59,7 +59,7 @@ func Install(binDir, confDir, network, socket string) error {
 
 // installPlugin writes the embedded plugin to path, or else links path to the running binary.
 func installPlugin(path string) error {
-	binary, err := bin.ReadFile("bin/" + plugin.Name)
+	binary, err := embeddedPlugin.ReadFile("bin/" + plugin.Name)
 	if errors.Is(err, fs.ErrNotExist) {
 		self, err := os.Executable()
 		if err != nil {

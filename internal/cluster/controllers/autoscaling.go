@@ -33,7 +33,7 @@ func (b *builder) addAutoscaler(ctx context.Context) {
 
 	versions := custom_metrics.NewAvailableAPIsGetter(b.client.Discovery())
 	custom := custom_metrics.NewForConfig(b.cfg.RESTConfig, b.mapper, versions)
-	autoscaler := podautoscaler.NewHorizontalController(ctx, b.client.CoreV1(), b.scales, b.client.AutoscalingV2(),
+	autoscaler := podautoscaler.NewHorizontalController(ctx, b.client.CoreV1(), b.scaleClient, b.client.AutoscalingV2(),
 		b.mapper, metrics.NewRESTMetricsClient(resources, custom, external),
 		b.informers.Autoscaling().V2().HorizontalPodAutoscalers(), b.informers.Core().V1().Pods(),
 		hpaSyncPeriod, hpaDownscaleStabilization, hpaTolerance, hpaCPUInitializationPeriod, hpaInitialReadinessDelay)

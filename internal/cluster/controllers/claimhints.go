@@ -14,9 +14,9 @@ import (
 	"minato/internal/cluster/localpv"
 )
 
-// hintsByReason tells the user how to fix a pending PersistentVolumeClaim, keyed by the reason of upstream's Event. A
+// claimHintsByReason tells the user how to fix a pending PersistentVolumeClaim, keyed by the reason of upstream's Event. A
 // hint applies only if the Event's message contains the string in its about field.
-var hintsByReason = map[string]struct{ about, text string }{
+var claimHintsByReason = map[string]struct{ about, text string }{
 	events.WaitForFirstConsumer: {"", "create a pod that uses this claim"},
 	events.FailedBinding: {"no storage class is set",
 		"create a PersistentVolume of this size, or leave storageClassName out of the claim"},
@@ -27,25 +27,25 @@ var hintsByReason = map[string]struct{ about, text string }{
 		"StorageClass with the provisioner " + localpv.Provisioner},
 }
 
-// hintingClient is the client for upstream's volume binder. It appends a hint to the Events that say why a claim is
+// claimHintClient is the client for upstream's volume binder. It appends a hint to the Events that say why a claim is
 // pending.
-type hintingClient struct{ kubernetes.Interface }
+type claimHintClient struct{ kubernetes.Interface }
 
-func (c hintingClient) CoreV1() clientcorev1.CoreV1Interface {
-	return hintingCoreV1{c.Interface.CoreV1()}
+func (c claimHintClient) CoreV1() clientcorev1.CoreV1Interface {
+	return claimHintCoreV1Client{c.Interface.CoreV1()}
 }
 
-type hintingCoreV1 struct{ clientcorev1.CoreV1Interface }
+type claimHintCoreV1Client struct{ clientcorev1.CoreV1Interface }
 
-func (c hintingCoreV1) Events(namespace string) clientcorev1.EventInterface {
-	return hintingEvents{c.CoreV1Interface.Events(namespace)}
+func (c claimHintCoreV1Client) Events(namespace string) clientcorev1.EventInterface {
+	return claimHintEventClient{c.CoreV1Interface.Events(namespace)}
 }
 
-type hintingEvents struct{ clientcorev1.EventInterface }
+type claimHintEventClient struct{ clientcorev1.EventInterface }
 
 // CreateWithEventNamespace creates the Event with the hint. It returns the Event with its original message, which the
 // recorder needs to recognize repetitions.
-func (e hintingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
+func (e claimHintEventClient) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
 	hinted := event.DeepCopy()
 	hinted.Message = messageWithHint(event)
 	created, err := e.CreateWithEventNamespaceWithContext(context.Background(), hinted)
@@ -56,7 +56,7 @@ func (e hintingEvents) CreateWithEventNamespace(event *corev1.Event) (*corev1.Ev
 }
 
 // PatchWithEventNamespace updates a repeated Event, and adds the hint to the message in the patch.
-func (e hintingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byte) (*corev1.Event, error) {
+func (e claimHintEventClient) PatchWithEventNamespace(event *corev1.Event, patch []byte) (*corev1.Event, error) {
 	message, err := json.Marshal(event.Message)
 	if err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (e hintingEvents) PatchWithEventNamespace(event *corev1.Event, patch []byte
 }
 
 func messageWithHint(event *corev1.Event) string {
-	hint, ok := hintsByReason[event.Reason]
+	hint, ok := claimHintsByReason[event.Reason]
 	if !ok || !strings.Contains(event.Message, hint.about) {
 		return event.Message
 	}

@@ -17,7 +17,7 @@ func TestARepeatedEventKeepsItsAdvice(t *testing.T) {
 	client := fake.NewClientset()
 	broadcaster := record.NewBroadcaster(record.WithContext(t.Context()))
 	defer broadcaster.Shutdown()
-	broadcaster.StartRecordingToSink(&clientcorev1.EventSinkImpl{Interface: hintingClient{client}.CoreV1().Events("")})
+	broadcaster.StartRecordingToSink(&clientcorev1.EventSinkImpl{Interface: claimHintClient{client}.CoreV1().Events("")})
 	recorder := broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c"}}
 	for range 3 {

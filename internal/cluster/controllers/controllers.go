@@ -61,9 +61,9 @@ type controller struct {
 type builder struct {
 	cfg              Config
 	client           kubernetes.Interface
-	metadata         metadata.Interface
+	metadataClient   metadata.Interface
 	mapper           *restmapper.DeferredDiscoveryRESTMapper
-	scales           scale.ScalesGetter
+	scaleClient      scale.ScalesGetter
 	informers        deferringFactory
 	genericInformers informerfactory.InformerFactory // falls back to metadata informers for unknown resources
 	informersStarted chan struct{}                   // closed when the informers are running
@@ -137,16 +137,16 @@ func newBuilder(cfg Config) (*builder, error) {
 	if b.client, err = kubernetes.NewForConfig(api); err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
-	if b.metadata, err = metadata.NewForConfig(api); err != nil {
+	if b.metadataClient, err = metadata.NewForConfig(api); err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
 
-	metadataInformers := metadatainformer.NewSharedInformerFactory(b.metadata, 0)
+	metadataInformers := metadatainformer.NewSharedInformerFactory(b.metadataClient, 0)
 	b.genericInformers = informerfactory.NewInformerFactory(cfg.Informers, metadataInformers)
 	b.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(b.client.Discovery()))
 
 	scaleKinds := scale.NewDiscoveryScaleKindResolver(b.client.Discovery())
-	b.scales, err = scale.NewForConfig(api, b.mapper, dynamic.LegacyAPIPathResolverFunc, scaleKinds)
+	b.scaleClient, err = scale.NewForConfig(api, b.mapper, dynamic.LegacyAPIPathResolverFunc, scaleKinds)
 	if err != nil {
 		return nil, fmt.Errorf("make the controllers' client: %w", err)
 	}
@@ -164,12 +164,12 @@ func (b *builder) add(name string, err error, run func(ctx context.Context)) {
 
 // addWhenNeeded registers a controller that starts lazily. needs maps informers to predicates, and run is called once
 // any informer sees an object that its predicate accepts.
-func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
+func (b *builder) addWhenNeeded(name string, triggers map[cache.SharedIndexInformer]func(any) bool,
 	run func(ctx context.Context)) {
 	needed := make(chan struct{})
 	markNeeded := sync.OnceFunc(func() { close(needed) })
 	var errs []error
-	for informer, accepts := range needs {
+	for informer, accepts := range triggers {
 		_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: func(o any) {
 			if accepts(o) {
 				markNeeded()
@@ -189,9 +189,9 @@ func (b *builder) addWhenNeeded(name string, needs map[cache.SharedIndexInformer
 
 // buildWhenNeeded is like addWhenNeeded, but also defers constructing the controllers, for constructors that have a
 // cost such as event handlers. build must add the controllers to the builder that it receives.
-func (b *builder) buildWhenNeeded(name string, needs map[cache.SharedIndexInformer]func(any) bool,
+func (b *builder) buildWhenNeeded(name string, triggers map[cache.SharedIndexInformer]func(any) bool,
 	build func(*builder, context.Context)) {
-	b.addWhenNeeded(name, needs, func(ctx context.Context) {
+	b.addWhenNeeded(name, triggers, func(ctx context.Context) {
 		// The child shares the clients and informers, but has its own gate and its own list of controllers.
 		child := *b
 		child.informers.gate = &handlerGate{}

@@ -63,7 +63,7 @@ func (g *handlerGate) open() error {
 	var errs []error
 	for _, r := range g.waiting {
 		var err error
-		r.actual, err = r.register()
+		r.registered, err = r.register()
 		errs = append(errs, err)
 	}
 	g.waiting = nil
@@ -72,22 +72,22 @@ func (g *handlerGate) open() error {
 
 // deferredRegistration is the registration handle of an event handler that may still be waiting for the gate.
 type deferredRegistration struct {
-	gate     *handlerGate
-	register func() (cache.ResourceEventHandlerRegistration, error)
-	actual   cache.ResourceEventHandlerRegistration // set by open
+	gate       *handlerGate
+	register   func() (cache.ResourceEventHandlerRegistration, error)
+	registered cache.ResourceEventHandlerRegistration // set by open
 }
 
 func (r *deferredRegistration) HasSynced() bool {
 	r.gate.mu.Lock()
 	defer r.gate.mu.Unlock()
-	return r.actual != nil && r.actual.HasSynced()
+	return r.registered != nil && r.registered.HasSynced()
 }
 
 // HasSyncedChecker must not be called before open. Constructors do not call it, only running controllers do.
 func (r *deferredRegistration) HasSyncedChecker() cache.DoneChecker {
 	r.gate.mu.Lock()
 	defer r.gate.mu.Unlock()
-	return r.actual.HasSyncedChecker()
+	return r.registered.HasSyncedChecker()
 }
 
 // deferringInformer is an informer that registers its event handlers through a handlerGate.

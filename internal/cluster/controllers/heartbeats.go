@@ -10,34 +10,34 @@ import (
 	listers "k8s.io/client-go/listers/coordination/v1"
 )
 
-// heartbeatInformer gives the node lifecycle controller Leases whose renewal times never decrease. The controller
+// monotonicLeaseInformer gives the node lifecycle controller Leases whose renewal times never decrease. The controller
 // counts a renewal only if its time is later than all earlier ones, so setting the clock back would make every Node
 // unreachable. The controller only compares these times, so they can be synthetic.
-type heartbeatInformer struct {
+type monotonicLeaseInformer struct {
 	informers.LeaseInformer
 	renewals *renewalCounter
 }
 
-func (h heartbeatInformer) Lister() listers.LeaseLister {
-	return heartbeatLister{h.LeaseInformer.Lister(), h.renewals}
+func (h monotonicLeaseInformer) Lister() listers.LeaseLister {
+	return monotonicLeaseLister{h.LeaseInformer.Lister(), h.renewals}
 }
 
-type heartbeatLister struct {
+type monotonicLeaseLister struct {
 	listers.LeaseLister
 	renewals *renewalCounter
 }
 
-func (l heartbeatLister) Leases(namespace string) listers.LeaseNamespaceLister {
-	return heartbeatGetter{l.LeaseLister.Leases(namespace), l.renewals}
+func (l monotonicLeaseLister) Leases(namespace string) listers.LeaseNamespaceLister {
+	return monotonicLeaseGetter{l.LeaseLister.Leases(namespace), l.renewals}
 }
 
-type heartbeatGetter struct {
+type monotonicLeaseGetter struct {
 	listers.LeaseNamespaceLister
 	renewals *renewalCounter
 }
 
 // Get returns the Lease with a synthetic renewal time that is derived from the number of renewals.
-func (g heartbeatGetter) Get(name string) (*coordinationv1.Lease, error) {
+func (g monotonicLeaseGetter) Get(name string) (*coordinationv1.Lease, error) {
 	var synthetic coordinationv1.Lease
 	lease, err := g.LeaseNamespaceLister.Get(name)
 	if err == nil { // continue without a Lease too, because its Node may be known to be alive

@@ -29,7 +29,7 @@ const (
 func (b *builder) addHousekeepingControllers(ctx context.Context) {
 	core := b.informers.Core().V1()
 
-	namespaces := namespace.NewNamespaceController(ctx, b.client, b.metadata,
+	namespaces := namespace.NewNamespaceController(ctx, b.client, b.metadataClient,
 		b.client.Discovery().ServerPreferredNamespacedResources, core.Namespaces(), namespaceResyncPeriod,
 		corev1.FinalizerKubernetes)
 	b.add("namespace", nil, func(ctx context.Context) { namespaces.Run(ctx, workers) })
@@ -62,9 +62,9 @@ func (b *builder) addGarbageCollector(ctx context.Context) {
 		ignored[gr] = struct{}{}
 	}
 
-	graph := garbagecollector.NewDependencyGraphBuilder(ctx, b.metadata, b.mapper, ignored,
+	graph := garbagecollector.NewDependencyGraphBuilder(ctx, b.metadataClient, b.mapper, ignored,
 		b.genericInformers, b.informersStarted)
-	gc, err := garbagecollector.NewComposedGarbageCollector(ctx, b.client, b.metadata, b.mapper, graph)
+	gc, err := garbagecollector.NewComposedGarbageCollector(ctx, b.client, b.metadataClient, b.mapper, graph)
 	b.add("garbage-collector", err, func(ctx context.Context) { gc.Run(ctx, workers, discoveryPeriod) })
 	b.add("garbage-collector-discovery", err,
 		func(ctx context.Context) { gc.Sync(ctx, b.client.Discovery(), discoveryPeriod) })

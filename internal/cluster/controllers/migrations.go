@@ -26,7 +26,7 @@ func (b *builder) addStorageMigrationControllers(graph *garbagecollector.GraphBu
 		objects, err := dynamic.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err, migrator.NewSVMController(ctx, b.client, objects, migrations, name, b.mapper, graph).Run)
 		b.add(name, nil, migrator.NewResourceVersionController(ctx, b.client, b.client.Discovery(),
-			newestVersionClient{b.metadata}, migrations, b.mapper).Run)
+			newestVersionClient{b.metadataClient}, migrations, b.mapper).Run)
 
 		definitions, err := apiextensions.NewForConfig(b.cfg.RESTConfig)
 		b.add(name, err,

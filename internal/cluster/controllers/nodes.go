@@ -19,7 +19,7 @@ const (
 func (b *builder) addNodeControllers(ctx context.Context) {
 	core := b.informers.Core().V1()
 
-	leases := heartbeatInformer{
+	leases := monotonicLeaseInformer{
 		LeaseInformer: b.informers.Coordination().V1().Leases(),
 		renewals: &renewalCounter{
 			isNodeAlive:  b.cfg.IsNodeAlive,

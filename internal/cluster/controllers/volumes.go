@@ -48,7 +48,7 @@ func (b *builder) addVolumeControllers(ctx context.Context) {
 	pods := core.Pods()
 
 	binder, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
-		KubeClient:                hintingClient{b.client},
+		KubeClient:                claimHintClient{b.client},
 		SyncPeriod:                claimSyncPeriod,
 		VolumePlugins:             plugins,
 		VolumeInformer:            volumes,

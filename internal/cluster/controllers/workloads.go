@@ -55,7 +55,7 @@ func (b *builder) addWorkloadControllers(ctx context.Context) {
 
 	budgets := disruption.NewDisruptionController(ctx, pods, b.informers.Policy().V1().PodDisruptionBudgets(),
 		b.informers.Core().V1().ReplicationControllers(), apps.ReplicaSets(), apps.Deployments(), apps.StatefulSets(),
-		b.client, b.mapper, b.scales, b.client.Discovery())
+		b.client, b.mapper, b.scaleClient, b.client.Discovery())
 	b.add("disruption", nil, func(ctx context.Context) { budgets.Run(ctx, workers) })
 
 	b.addAutoscaler(ctx)

@@ -124,7 +124,7 @@ func (i Installer) uninstall(ctx context.Context, s *store) error {
 			continue
 		}
 
-		objects, err := s.kv.Get(ctx, s.objectKey(plural)+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+		objects, err := s.kv.Get(ctx, s.gatewayAPIKey(plural)+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 		if err != nil {
 			return err
 		}
@@ -159,10 +159,12 @@ func (s *store) crdKey(name string) string {
 	return path.Join(s.prefix, "apiextensions.k8s.io/customresourcedefinitions", name)
 }
 
-func (s *store) objectKey(name string) string { return path.Join(s.prefix, model.GatewayGroup, name) }
+func (s *store) gatewayAPIKey(name string) string {
+	return path.Join(s.prefix, model.GatewayGroup, name)
+}
 
 func (s *store) classKey() string {
-	return s.objectKey(gatewayClassPlural + "/" + model.DefaultGatewayClass)
+	return s.gatewayAPIKey(gatewayClassPlural + "/" + model.DefaultGatewayClass)
 }
 
 // load reads the Gateway API CRDs and minato's GatewayClass.

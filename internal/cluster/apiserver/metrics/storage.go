@@ -17,10 +17,10 @@ import (
 // storage serves the metrics of nodes or pods, read-only.
 type storage struct {
 	rest.TableConvertor
-	resource, kind string
-	namespaced     bool
-	object, list   runtime.Object // empty objects of the types
-	read           func(context.Context, labels.Selector, fields.Selector) ([]runtime.Object, error)
+	resource, kind         string
+	namespaced             bool
+	emptyObject, emptyList runtime.Object // empty objects of the types
+	listMetrics            func(context.Context, labels.Selector, fields.Selector) ([]runtime.Object, error)
 }
 
 var _ interface {
@@ -30,8 +30,8 @@ var _ interface {
 	rest.SingularNameProvider
 } = storage{}
 
-func (s storage) New() runtime.Object     { return s.object.DeepCopyObject() }
-func (s storage) NewList() runtime.Object { return s.list.DeepCopyObject() }
+func (s storage) New() runtime.Object     { return s.emptyObject.DeepCopyObject() }
+func (s storage) NewList() runtime.Object { return s.emptyList.DeepCopyObject() }
 func (s storage) Destroy()                {}
 func (s storage) NamespaceScoped() bool   { return s.namespaced }
 func (s storage) GetSingularName() string { return "" }
@@ -47,7 +47,7 @@ func (s storage) List(ctx context.Context, options *internalversion.ListOptions)
 		byField = options.FieldSelector
 	}
 
-	found, err := s.read(ctx, byLabel, byField)
+	found, err := s.listMetrics(ctx, byLabel, byField)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (s storage) List(ctx context.Context, options *internalversion.ListOptions)
 }
 
 func (s storage) Get(ctx context.Context, name string, _ *metav1.GetOptions) (runtime.Object, error) {
-	found, err := s.read(ctx, labels.Everything(), fields.OneTermEqualSelector("metadata.name", name))
+	found, err := s.listMetrics(ctx, labels.Everything(), fields.OneTermEqualSelector("metadata.name", name))
 	if err == nil && len(found) == 0 {
 		err = apierrors.NewNotFound(metrics.Resource(s.resource), name)
 	}

@@ -32,7 +32,7 @@ func (a *Authority) backdate() error {
 
 	// The old start time was once the present, so clockWarning warns until the clock has reached it.
 	a.minValidTime = a.cert.NotBefore
-	a.pem = p.CertPEM
+	a.certPEM = p.CertPEM
 	a.Backdated = true
 	_, a.cert, _, err = a.readPair("ca")
 	return err

@@ -74,7 +74,7 @@ func verify(t *testing.T, p KeyPair, caPEM []byte, at time.Time) {
 
 func bootIn1970(t *testing.T, dir string) *Authority {
 	t.Helper()
-	a, err := openAt(dir, func() time.Time { return time.Unix(9, 0) })
+	a, err := openWithClock(dir, func() time.Time { return time.Unix(9, 0) })
 	if err != nil {
 		t.Fatal(err)
 	}

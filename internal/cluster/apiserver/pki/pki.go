@@ -47,7 +47,7 @@ type Authority struct {
 	minValidTime time.Time // a clock that shows an earlier time is wrong
 	dir          string
 	cert         *x509.Certificate
-	pem          []byte
+	certPEM      []byte
 	key          crypto.Signer
 }
 
@@ -68,9 +68,9 @@ func (p KeyPair) TLSCertificate() (tls.Certificate, error) {
 
 // Open reads the authority in dir. It creates one only if the folder has no certificates, because a new authority
 // locks out all clients of the old one.
-func Open(dir string) (*Authority, error) { return openAt(dir, time.Now) }
+func Open(dir string) (*Authority, error) { return openWithClock(dir, time.Now) }
 
-func openAt(dir string, now func() time.Time) (*Authority, error) {
+func openWithClock(dir string, now func() time.Time) (*Authority, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the certificates' folder: %w", err)
 	}
@@ -80,7 +80,7 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 	if err == nil {
 		a.cert = cert
 		a.key = key
-		a.pem = p.CertPEM
+		a.certPEM = p.CertPEM
 		if err := a.backdate(); err != nil {
 			return nil, err
 		}
@@ -112,13 +112,13 @@ func openAt(dir string, now func() time.Time) (*Authority, error) {
 		return nil, fmt.Errorf("read the certificate authority: %w", err)
 	}
 
-	a.pem = p.CertPEM
+	a.certPEM = p.CertPEM
 	a.Created = true
 	return a, nil
 }
 
 // CertPEM returns the authority's own certificate.
-func (a *Authority) CertPEM() []byte { return a.pem }
+func (a *Authority) CertPEM() []byte { return a.certPEM }
 
 // File returns the path of the file with the authority's certificate and key.
 func (a *Authority) File() string { return a.pemPath("ca") }

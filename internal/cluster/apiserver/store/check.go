@@ -29,35 +29,35 @@ func checkLog(dataDir string, log *zap.Logger) error {
 		return nil // the first start
 	}
 
-	saved, err := savedIndex(filepath.Join(dataDir, "member", "snap", "db"))
+	savedIndex, err := lastIndexInDatabase(filepath.Join(dataDir, "member", "snap", "db"))
 	if err != nil {
 		return err
 	}
 
-	logged, err := scanLog(walDir, saved)
+	logged, err := scanLog(walDir, savedIndex)
 	if err != nil {
 		return fmt.Errorf("read the log: %w", err)
 	}
-	if logged.last < saved {
-		return fmt.Errorf("the log ends with entry %d, the database has entry %d", logged.last, saved)
+	if logged.lastIndex < savedIndex {
+		return fmt.Errorf("the log ends with entry %d, the database has entry %d", logged.lastIndex, savedIndex)
 	}
 
-	if saved == 0 && logged.last <= 1 && logged.state.GetCommit() == 0 {
+	if savedIndex == 0 && logged.lastIndex <= 1 && logged.state.GetCommit() == 0 {
 		// A power cut interrupted the first start before entry 1, which adds the only member, was committed. So no leader
 		// could ever be elected. Rename the log to wal.tmp: etcd then starts from scratch, and removes that directory.
 		return errors.Join(os.RemoveAll(walDir+".tmp"), os.Rename(walDir, walDir+".tmp"))
 	}
 
-	if logged.redundant > maxRedundantLogBytes {
-		if err := writeSnapshot(dataDir, saved, logged, log); err != nil {
+	if logged.redundantBytes > maxRedundantLogBytes {
+		if err := writeSnapshot(dataDir, savedIndex, logged, log); err != nil {
 			return fmt.Errorf("write a snapshot: %w", err)
 		}
 	}
 	return nil
 }
 
-// savedIndex returns the index of the last log entry that the database contains.
-func savedIndex(file string) (index uint64, err error) {
+// lastIndexInDatabase returns the index of the last log entry that the database contains.
+func lastIndexInDatabase(file string) (index uint64, err error) {
 	info, err := os.Stat(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -91,17 +91,17 @@ func savedIndex(file string) (index uint64, err error) {
 
 // logSummary describes etcd's write-ahead log.
 type logSummary struct {
-	last  uint64 // the index of the last entry
-	state *raftpb.HardState
+	lastIndex uint64 // the index of the last entry
+	state     *raftpb.HardState
 	// savedTerm is the term of the last entry that the database contains.
 	savedTerm uint64
-	// redundant is the size of the entries after the newest snapshot that the database already contains.
-	redundant int
+	// redundantBytes is the size of the entries after the newest snapshot that the database already contains.
+	redundantBytes int
 }
 
 // scanLog reads the log one record at a time, because it can be larger than the machine's memory. The database contains
 // the entries up to the index saved.
-func scanLog(walDir string, saved uint64) (sum logSummary, err error) {
+func scanLog(walDir string, savedIndex uint64) (sum logSummary, err error) {
 	names, err := fileutil.ReadDir(walDir, fileutil.WithExt(".wal"))
 	if err != nil {
 		return sum, err
@@ -136,14 +136,14 @@ func scanLog(walDir string, saved uint64) (sum logSummary, err error) {
 				return sum, err
 			}
 			hasSnapshot = true
-			sum.last = max(sum.last, snapshot.GetIndex())
-			sum.redundant = 0 // etcd does not load the entries before a snapshot
+			sum.lastIndex = max(sum.lastIndex, snapshot.GetIndex())
+			sum.redundantBytes = 0 // etcd does not load the entries before a snapshot
 		case wal.EntryType:
 			entry := wal.MustUnmarshalEntry(record.Data)
-			sum.last = entry.GetIndex()
-			if entry.GetIndex() <= saved {
+			sum.lastIndex = entry.GetIndex()
+			if entry.GetIndex() <= savedIndex {
 				sum.savedTerm = entry.GetTerm()
-				sum.redundant += len(entry.Data)
+				sum.redundantBytes += len(entry.Data)
 			}
 		}
 	}

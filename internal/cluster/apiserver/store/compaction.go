@@ -14,9 +14,9 @@ import (
 const (
 	// compactInterval is kube-apiserver's interval. A revision is deleted 5 to 10 minutes after it was superseded.
 	compactInterval = 5 * time.Minute
-	// maxCompactStepBytes limits a step, which is the amount of writes that triggers a compaction by size. A revision is
+	// maxCompactAfterBytes limits a step, which is the amount of writes that triggers a compaction by size. A revision is
 	// deleted one to two steps after it was superseded.
-	maxCompactStepBytes = 32 << 20
+	maxCompactAfterBytes = 32 << 20
 	// housekeepingPause is the minimum time between two rounds of the housekeeper.
 	housekeepingPause = 100 * time.Millisecond
 	// compactKey is where kube-apiserver notes the last compaction.
@@ -27,13 +27,13 @@ const (
 // uses it at a time.
 type housekeeper struct {
 	*Store
-	stepBytes        int64
-	revisionAtTick   int64 // the revision at the last tick
-	revisionAtStep   int64 // the revision at the last compaction by size
-	writtenAtReclaim int64 // quotaMeter.written when all history was last deleted
-	writtenAtStep    int64 // quotaMeter.written at the last compaction by size
-	writtenAtCommit  int64 // quotaMeter.written at the last forced commit
-	lastDefrag       time.Time
+	compactAfterBytes        int64
+	revisionAtTimeCompaction int64 // the revision at the last tick
+	revisionAtSizeCompaction int64 // the revision at the last compaction by size
+	writtenAtHistoryDeletion int64 // quotaMeter.bytesWritten when all history was last deleted
+	writtenAtSizeCompaction  int64 // quotaMeter.bytesWritten at the last compaction by size
+	writtenAtForcedCommit    int64 // quotaMeter.bytesWritten at the last forced commit
+	lastDefrag               time.Time
 }
 
 // run compacts the store after writes and at every tick, until ctx is canceled.
@@ -48,7 +48,7 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 			return
 		case <-ticker.C:
 			err = errors.Join(h.compactByTime(ctx), h.enforceQuota(ctx, recheckAlways))
-		case <-h.meter.wrote:
+		case <-h.meter.writeSignal:
 			err = errors.Join(h.compactBySize(ctx), h.enforceQuota(ctx, recheckIfShrunk))
 		}
 
@@ -56,7 +56,7 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 		if err != nil && ctx.Err() == nil {
 			h.log.Warn("compacting the store failed; trying again", "error", err)
 			pause = 10 * time.Second
-			h.meter.wrote.Notify() // retry after the pause, even without a new write
+			h.meter.writeSignal.Notify() // retry after the pause, even without a new write
 		}
 
 		select {
@@ -66,33 +66,33 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	}
 }
 
-// snapshotRevisionThreshold is how many revisions between two ticks justify a snapshot, which frees etcd's log.
-const snapshotRevisionThreshold = 200
+// minRevisionsForSnapshot is how many revisions between two ticks justify a snapshot, which frees etcd's log.
+const minRevisionsForSnapshot = 200
 
 // compactByTime deletes the history from before the previous tick.
 func (h *housekeeper) compactByTime(ctx context.Context) error {
-	old := h.revisionAtTick
+	old := h.revisionAtTimeCompaction
 	next, err := h.bumpRevision(ctx) // so that the newest revision of a quiet store expires too, as in upstream
 	if err != nil {
 		return err
 	}
-	h.revisionAtTick = next
-	if next-old > snapshotRevisionThreshold {
+	h.revisionAtTimeCompaction = next
+	if next-old > minRevisionsForSnapshot {
 		h.requestSnapshot() // lets etcd drop the entries of its log
 	}
 	return h.compact(ctx, old)
 }
 
-// compactBySize does nothing until stepBytes were written. It then deletes the history from before the previous step.
+// compactBySize does nothing until compactAfterBytes were written. It then deletes the history from before the previous step.
 func (h *housekeeper) compactBySize(ctx context.Context) error {
-	written := h.meter.written.Load()
-	if written-h.writtenAtStep < h.stepBytes {
+	written := h.meter.bytesWritten.Load()
+	if written-h.writtenAtSizeCompaction < h.compactAfterBytes {
 		return nil
 	}
 
-	old := h.revisionAtStep
-	h.writtenAtStep = written
-	h.revisionAtStep = h.etcd.Server.KV().Rev()
+	old := h.revisionAtSizeCompaction
+	h.writtenAtSizeCompaction = written
+	h.revisionAtSizeCompaction = h.etcd.Server.KV().Rev()
 
 	// etcd counts entries and not bytes. Only a snapshot lets it drop them from memory, and release the log's files.
 	h.requestSnapshot()
@@ -142,6 +142,6 @@ func (s *Store) CompactRevision() int64 {
 	if s.services.beginCall() != nil {
 		return 0
 	}
-	defer s.services.running.RUnlock()
+	defer s.services.activeCalls.RUnlock()
 	return max(0, s.etcd.Server.KV().FirstRev())
 }

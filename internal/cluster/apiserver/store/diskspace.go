@@ -15,8 +15,8 @@ const (
 	walReserveBytes = 128 << 20
 	// minDefragInterval limits how often the store pauses for defragmentation.
 	minDefragInterval = time.Minute
-	// purgeInterval is how often released files of the log are removed. With etcd's 30 s, gigabytes can pile up.
-	purgeInterval = 5 * time.Second
+	// walPurgeInterval is how often released files of the log are removed. With etcd's 30 s, gigabytes can pile up.
+	walPurgeInterval = 5 * time.Second
 )
 
 // sizeInUse returns the size of the database without its free pages.
@@ -36,23 +36,23 @@ func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error 
 	m := h.meter
 	// sizeInUse omits the writes that etcd has not committed yet, and no later write may come to commit them. So force a
 	// commit if these writes could take the store over its quota.
-	if written := m.written.Load(); h.sizeInUse()+written-h.writtenAtCommit > m.quota {
+	if written := m.bytesWritten.Load(); h.sizeInUse()+written-h.writtenAtForcedCommit > m.quota {
 		h.etcd.Server.Backend().ForceCommit()
-		h.writtenAtCommit = written
+		h.writtenAtForcedCommit = written
 	}
 
 	size := h.sizeInUse()
-	if size > m.quota && h.shouldReclaim(mode) {
-		before := m.written.Load()
+	if size > m.quota && h.shouldDeleteHistory(mode) {
+		before := m.bytesWritten.Load()
 		if err := h.deleteAllHistory(ctx); err != nil {
-			m.freed.Store(true) // makes shouldReclaim try again in the next round
+			m.hasFreedSpace.Store(true) // makes shouldDeleteHistory try again in the next round
 			return err
 		}
 		// Writes during the compaction may have added new history. Do not declare the store full because of them, unless it
 		// is above the ceiling. They have woken the housekeeper, so the next round checks again.
 		size = h.sizeInUse()
-		if m.sizeIfFull.Load() == 0 && size <= m.ceiling {
-			size -= m.written.Load() - before
+		if m.sizeIfFull.Load() == 0 && size <= m.hardLimit {
+			size -= m.bytesWritten.Load() - before
 		}
 	}
 
@@ -73,18 +73,18 @@ func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error 
 	return nil
 }
 
-// shouldReclaim reports whether deleting the history may bring a store below its quota.
-func (h *housekeeper) shouldReclaim(mode recheckMode) bool {
+// shouldDeleteHistory reports whether deleting the history may bring a store below its quota.
+func (h *housekeeper) shouldDeleteHistory(mode recheckMode) bool {
 	m := h.meter
-	if m.freed.Swap(false) || mode == recheckAlways {
+	if m.hasFreedSpace.Swap(false) || mode == recheckAlways {
 		return true
 	}
-	return m.sizeIfFull.Load() == 0 || m.written.Load()-h.writtenAtReclaim > h.stepBytes
+	return m.sizeIfFull.Load() == 0 || m.bytesWritten.Load()-h.writtenAtHistoryDeletion > h.compactAfterBytes
 }
 
 // deleteAllHistory compacts up to the newest revision, so that sizeInUse is the size of the objects alone.
 func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
-	h.writtenAtReclaim = h.meter.written.Load()
+	h.writtenAtHistoryDeletion = h.meter.bytesWritten.Load()
 	// Compact at a new revision, because etcd keeps a deletion that happened exactly at the compaction's revision.
 	revision, err := h.bumpRevision(ctx)
 	if err != nil {
@@ -109,7 +109,7 @@ func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 func (h *housekeeper) defragment() {
 	inUse := h.sizeInUse()
 	free := h.etcd.Server.Backend().Size() - inUse
-	if free < max(inUse, 4*h.stepBytes) || time.Since(h.lastDefrag) < minDefragInterval {
+	if free < max(inUse, 4*h.compactAfterBytes) || time.Since(h.lastDefrag) < minDefragInterval {
 		return
 	}
 
@@ -123,8 +123,8 @@ func (h *housekeeper) defragment() {
 	}
 
 	// Stop deleting old log files until the rename is durable. After a power cut, the old database would need them.
-	h.stopPurging()
-	defer h.startPurging()
+	h.stopWALPurge()
+	defer h.startWALPurge()
 
 	err := h.etcd.Server.Defragment()
 	if err == nil {
@@ -135,13 +135,13 @@ func (h *housekeeper) defragment() {
 	}
 }
 
-// startPurging starts to delete the log files that etcd has released, except the newest two. It sets s.stopPurging,
+// startWALPurge starts to delete the log files that etcd has released, except the newest two. It sets s.stopPurging,
 // which stops that.
-func (s *Store) startPurging() {
+func (s *Store) startWALPurge() {
 	stop := make(chan struct{})
 	server := s.etcd.Server
-	done, failed := fileutil.PurgeFileWithDoneNotify(server.Logger(), server.Cfg.WALDir(), "wal", 2, purgeInterval, stop)
-	s.stopPurging = func() {
+	done, failed := fileutil.PurgeFileWithDoneNotify(server.Logger(), server.Cfg.WALDir(), "wal", 2, walPurgeInterval, stop)
+	s.stopWALPurge = func() {
 		close(stop)
 		<-done
 		select {

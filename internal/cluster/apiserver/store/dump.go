@@ -18,8 +18,8 @@ type Object struct {
 const (
 	dumpPageSize         = 500
 	maxRestoreBatchBytes = 512 << 10 // etcd refuses requests of more than 1.5 MiB
-	// leaseTTL is the new lifetime of restored objects with a lease, in seconds. It is that of events.
-	leaseTTL = 3600
+	// restoredLeaseTTL is the new lifetime of restored objects with a lease, in seconds. It is that of events.
+	restoredLeaseTTL = 3600
 )
 
 // Dump reads a consistent snapshot of all objects, in the order of their keys. Others may write meanwhile.
@@ -85,7 +85,7 @@ func Restore(ctx context.Context, client *clientv3.Client, objects iter.Seq2[Obj
 
 		// All expiring objects share one lease, which is granted when the first one needs it.
 		if o.HasLease && lease == 0 {
-			granted, err := client.Grant(ctx, leaseTTL)
+			granted, err := client.Grant(ctx, restoredLeaseTTL)
 			if err != nil {
 				return fmt.Errorf("write the store: %w", err)
 			}

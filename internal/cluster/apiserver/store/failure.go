@@ -23,11 +23,11 @@ var (
 // fatalErrorHook records an error that etcd considers fatal. By default, etcd would call os.Exit or panic, without a
 // useful message. With this hook, only the failing goroutine exits.
 type fatalErrorHook struct {
-	once      sync.Once
-	err       error         // valid after done is closed
-	done      chan struct{} // closed at the first failure
-	dir       string
-	filesRead atomic.Bool // etcd has read its files
+	once         sync.Once
+	err          error         // valid after done is closed
+	done         chan struct{} // closed at the first failure
+	dir          string
+	hasReadFiles atomic.Bool // etcd has read its files
 }
 
 func newFatalErrorHook(dir string) *fatalErrorHook {
@@ -49,10 +49,10 @@ func (f *fatalErrorHook) fail(message string, fields []zapcore.Field) {
 				cause = fmt.Errorf("%s: %w", message, err)
 			}
 		}
-		if !f.filesRead.Load() {
+		if !f.hasReadFiles.Load() {
 			cause = unreadableError{cause}
 		}
-		f.err = explainError(f.dir, cause)
+		f.err = withAdvice(f.dir, cause)
 		close(f.done)
 	})
 }
@@ -63,9 +63,9 @@ type unreadableError struct{ error }
 
 func (u unreadableError) Unwrap() error { return u.error }
 
-// explainError adds to an error what the user can do about it. It searches the error's text, because etcd sometimes
+// withAdvice adds to an error what the user can do about it. It searches the error's text, because etcd sometimes
 // keeps a system error only as text.
-func explainError(dir string, err error) error {
+func withAdvice(dir string, err error) error {
 	mentions := func(causes ...unix.Errno) bool {
 		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })
 	}

@@ -307,7 +307,7 @@ func TestOnlyDamageAsksForABackup(t *testing.T) {
 		{"something unknown", true, "start again"},
 	} {
 		f := newFatalErrorHook("dir")
-		f.filesRead.Store(c.running)
+		f.hasReadFiles.Store(c.running)
 		if f.fail(c.message, nil); !strings.Contains(f.err.Error(), c.want) || errors.Is(f.err, ErrCorrupt) {
 			t.Errorf("%s: %v", c.message, f.err)
 		}

@@ -34,18 +34,18 @@ const (
 // R*revisionScale, and the heartbeats after it count up from there. Revisions never go back, even after a crash, and an
 // object that was written to the disk keeps its revision.
 type Mirror struct {
-	disk        *clientv3.Client
+	etcd        *clientv3.Client
 	isHeartbeat func(ctx context.Context, key string) bool
 
-	writeMu sync.Mutex      // held for a whole write, so that readers never wait for the disk
-	unsaved map[string]bool // keys that may differ on the disk; guarded by writeMu
+	writeMu     sync.Mutex      // held for a whole write, so that readers never wait for the disk
+	unsavedKeys map[string]bool // keys that may differ on the disk; guarded by writeMu
 
 	mu               sync.Mutex // guards the rest; revision and values change only with both locks
 	revision         int64
 	values           map[string]*mvccpb.KeyValue
 	events           []*clientv3.Event // every event since oldestRevision
-	times            []time.Time       // the time of each event
-	bytes            int               // the total size of events
+	eventTimes       []time.Time       // the time of each event
+	eventBytes       int               // the total size of events
 	oldestRevision   int64
 	progressRequests int
 	changed          chan struct{} // closed and replaced when the watches have work
@@ -61,16 +61,16 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 	}
 
 	m := &Mirror{
-		disk:        s.NewClient(),
+		etcd:        s.NewClient(),
 		isHeartbeat: isHeartbeat,
-		unsaved:     map[string]bool{},
+		unsavedKeys: map[string]bool{},
 		values:      map[string]*mvccpb.KeyValue{},
 		changed:     make(chan struct{}),
 	}
 
-	answer, err := m.disk.Get(ctx, prefix, clientv3.WithPrefix())
+	answer, err := m.etcd.Get(ctx, prefix, clientv3.WithPrefix())
 	if err != nil {
-		m.disk.Close()
+		m.etcd.Close()
 		return nil, fmt.Errorf("read the store: %w", err)
 	}
 
@@ -106,9 +106,9 @@ func (m *Mirror) CompactRevision() int64 {
 func (m *Mirror) Close(ctx context.Context) error {
 	m.writeMu.Lock()
 	defer m.writeMu.Unlock()
-	defer m.disk.Close()
+	defer m.etcd.Close()
 	var errs []error
-	for key := range m.unsaved {
+	for key := range m.unsavedKeys {
 		_, err := m.save(ctx, key, m.values[key])
 		errs = append(errs, err)
 	}
@@ -133,7 +133,7 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 
 	// Only a heartbeat on an existing key may skip the disk. Even a heartbeat is saved if the revisions up to etcd's next
 	// one are used up. save clears the unsaved mark again.
-	m.unsaved[key] = true
+	m.unsavedKeys[key] = true
 	revision := m.revision + 1
 	if old == nil || next == nil || revision%revisionScale == 0 || !m.isHeartbeat(ctx, key) {
 		// Ignore cancellation: etcd finishes a write even if its client has left, and the Mirror must learn the result.
@@ -154,11 +154,11 @@ func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int
 	if kv != nil {
 		op = clientv3.OpPut(key, string(kv.Value))
 	}
-	answer, err := m.disk.Txn(ctx).Then(op).Commit()
+	answer, err := m.etcd.Txn(ctx).Then(op).Commit()
 	if err != nil {
 		return 0, err
 	}
-	delete(m.unsaved, key)
+	delete(m.unsavedKeys, key)
 	return answer.Header.Revision, nil
 }
 
@@ -185,16 +185,16 @@ func (m *Mirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyVal
 	setOrDelete(m.values, key, next)
 	m.revision = revision
 	m.events = append(m.events, event)
-	m.times = append(m.times, time.Now())
-	m.bytes += eventSize(event)
+	m.eventTimes = append(m.eventTimes, time.Now())
+	m.eventBytes += eventSize(event)
 
 	// Drop the oldest events beyond the limits.
-	for len(m.events) > minMirrorEvents && (m.bytes > maxMirrorBytes || time.Since(m.times[0]) > compactInterval) {
+	for len(m.events) > minMirrorEvents && (m.eventBytes > maxMirrorBytes || time.Since(m.eventTimes[0]) > compactInterval) {
 		m.oldestRevision = m.events[0].Kv.ModRevision
-		m.bytes -= eventSize(m.events[0])
+		m.eventBytes -= eventSize(m.events[0])
 		m.events[0] = nil
 		m.events = m.events[1:]
-		m.times = m.times[1:]
+		m.eventTimes = m.eventTimes[1:]
 	}
 
 	m.wakeWatches()

@@ -51,7 +51,7 @@ func TestOnlyHeartbeatsStayInMemory(t *testing.T) {
 		t.Errorf("a stale update succeeded: %v", err)
 	}
 
-	m.disk.Close() // a crash
+	m.etcd.Close() // a crash
 	m, client = open()
 	if got := expect("/l/leader", "b", 0); got != leader || m.CompactRevision() <= last {
 		t.Errorf("the leader's revision went from %d to %d, the newest from %d to %d", leader, got, last, m.revision)

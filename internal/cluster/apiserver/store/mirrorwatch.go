@@ -27,7 +27,7 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 	op := clientv3.OpGet(key, options...)
 	answers := make(chan clientv3.WatchResponse)
 	// The watch starts at op.Rev(), so everything up to the revision before it counts as sent.
-	position := &mirrorWatch{first: key, end: string(op.RangeBytes()), revision: op.Rev() - 1}
+	position := &mirrorWatch{startKey: key, endKey: string(op.RangeBytes()), revision: op.Rev() - 1}
 	go func() { // ends with ctx
 		defer close(answers)
 
@@ -55,9 +55,9 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 
 // mirrorWatch is the position of one watch.
 type mirrorWatch struct {
-	first, end   string
-	revision     int64 // all events up to it were sent
-	progressSent int   // how many of the Mirror's progressRequests it has answered
+	startKey, endKey string
+	revision         int64 // all events up to it were sent
+	progressAnswered int   // how many of the Mirror's progressRequests it has answered
 }
 
 // nextResponse returns the next response of a watch, and advances its position. If there is nothing to send, it returns
@@ -75,7 +75,7 @@ func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wa
 	}
 
 	for _, e := range m.eventsAfter(w.revision) {
-		if inRange(string(e.Kv.Key), w.first, w.end) {
+		if inRange(string(e.Kv.Key), w.startKey, w.endKey) {
 			answer.Events = append(answer.Events, e)
 		}
 	}
@@ -84,9 +84,9 @@ func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wa
 	switch {
 	case len(answer.Events) > 0:
 		// Send the events.
-	case w.progressSent < m.progressRequests && w.revision == m.revision:
+	case w.progressAnswered < m.progressRequests && w.revision == m.revision:
 		// A response without events answers a progress request.
-		w.progressSent = m.progressRequests
+		w.progressAnswered = m.progressRequests
 	default:
 		wait = m.changed
 	}

@@ -22,9 +22,9 @@ import (
 const (
 	minQuota = 128 << 20
 	maxQuota = 2 << 30 // etcd's default
-	// smallGrowth is how much one update may add to an object in a full store. It is enough for a status, and for the
+	// maxGrowthWhenFull is how much one update may add to an object in a full store. It is enough for a status, and for the
 	// steps of a deletion.
-	smallGrowth = 4 << 10
+	maxGrowthWhenFull = 4 << 10
 )
 
 // QuotaForMemory returns the quota for a process with the given memory. An object is in memory several times: in the
@@ -34,12 +34,12 @@ func QuotaForMemory(memory int64) int64 { return min(max(memory/8, minQuota), ma
 // quotaMeter counts writes, and refuses growth while the store is full. It replaces etcd's own quota, which also counts
 // history and free pages, and whose alarm refuses even the updates that are needed to delete a pod or a namespace.
 type quotaMeter struct {
-	written atomic.Int64 // bytes
-	freed   atomic.Bool  // an object was deleted or has shrunk
-	wrote   wake.Signal
+	bytesWritten  atomic.Int64 // bytes
+	hasFreedSpace atomic.Bool  // an object was deleted or has shrunk
+	writeSignal   wake.Signal
 
 	quota      int64
-	ceiling    int64        // above it, no object may grow at all
+	hardLimit  int64        // above it, no object may grow at all
 	sizeIfFull atomic.Int64 // the size of a full store, and otherwise 0
 }
 
@@ -68,11 +68,11 @@ func (m *quotaMeter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []
 		// Small updates pass until the store reaches its ceiling. An object that shrinks may end the full state, so tell the
 		// housekeeper.
 		growth := len(put.Value) - len(old.Kvs[0].Value)
-		if growth > smallGrowth || (growth > 0 && size > m.ceiling) {
+		if growth > maxGrowthWhenFull || (growth > 0 && size > m.hardLimit) {
 			return m.fullError(size)
 		}
-		if growth < -smallGrowth {
-			m.freed.Store(true)
+		if growth < -maxGrowthWhenFull {
+			m.hasFreedSpace.Store(true)
 		}
 	}
 	return nil
@@ -90,11 +90,11 @@ func (m *quotaMeter) recordWrites(ops []*etcdserverpb.RequestOp) {
 		if op.GetRequestRange() != nil {
 			continue
 		}
-		m.written.Add(int64(proto.Size(op)))
+		m.bytesWritten.Add(int64(proto.Size(op)))
 		if op.GetRequestDeleteRange() != nil {
-			m.freed.Store(true)
+			m.hasFreedSpace.Store(true)
 		}
-		m.wrote.Notify()
+		m.writeSignal.Notify()
 	}
 }
 
@@ -106,9 +106,9 @@ func (s *Store) CheckQuota() error {
 	return nil
 }
 
-// prepare sets the quota and the limits that derive from it, and enforces them once. It first clears the NOSPACE alarm
+// setUpQuota sets the quota and the limits that derive from it, and enforces them once. It first clears the NOSPACE alarm
 // of a store that was filled under etcd's own quota.
-func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
+func (h *housekeeper) setUpQuota(ctx context.Context, quota int64) error {
 	alarmed := false
 	for _, alarm := range h.etcd.Server.Alarms() {
 		if alarm.Alarm != etcdserverpb.AlarmType_NOSPACE {
@@ -139,8 +139,8 @@ func (h *housekeeper) prepare(ctx context.Context, quota int64) error {
 	}
 
 	h.meter.quota = max(quota, savedMinQuota)
-	h.meter.ceiling = max(h.meter.quota, h.sizeInUse()) * 5 / 4
-	h.stepBytes = min(h.meter.quota/8, maxCompactStepBytes)
+	h.meter.hardLimit = max(h.meter.quota, h.sizeInUse()) * 5 / 4
+	h.compactAfterBytes = min(h.meter.quota/8, maxCompactAfterBytes)
 	return h.enforceQuota(ctx, recheckIfShrunk)
 }
 

@@ -19,16 +19,16 @@ import (
 type etcdServices struct {
 	etcdserverpb.KVServer
 	etcdserverpb.WatchServer
-	meter   *quotaMeter
-	writes  writeRevisions
-	running sync.RWMutex // locked for reading by each call
-	ctx     context.Context
-	cancel  context.CancelFunc
+	meter       *quotaMeter
+	writes      writeRevisions
+	activeCalls sync.RWMutex // locked for reading by each call
+	ctx         context.Context
+	cancel      context.CancelFunc
 }
 
 func newServices(etcd *etcdserver.EtcdServer, m *quotaMeter) *etcdServices {
 	s := &etcdServices{KVServer: v3rpc.NewKVServer(etcd), WatchServer: v3rpc.NewWatchServer(etcd), meter: m}
-	s.writes.last = map[string]int64{}
+	s.writes.lastByPrefix = map[string]int64{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -36,8 +36,8 @@ func newServices(etcd *etcdserver.EtcdServer, m *quotaMeter) *etcdServices {
 // stop ends the watches and waits for all calls. Later calls fail.
 func (s *etcdServices) stop() {
 	s.cancel()
-	s.running.Lock()
-	defer s.running.Unlock()
+	s.activeCalls.Lock()
+	defer s.activeCalls.Unlock()
 }
 
 func (s *etcdServices) newClient(etcd *etcdserver.EtcdServer) *clientv3.Client {
@@ -49,9 +49,9 @@ func (s *etcdServices) newClient(etcd *etcdserver.EtcdServer) *clientv3.Client {
 
 // beginCall read-locks s.running, which the caller must unlock. After stop, it fails without holding the lock.
 func (s *etcdServices) beginCall() error {
-	s.running.RLock()
+	s.activeCalls.RLock()
 	if s.ctx.Err() != nil {
-		s.running.RUnlock()
+		s.activeCalls.RUnlock()
 		return rpctypes.ErrGRPCStopped
 	}
 	return nil
@@ -61,7 +61,7 @@ func (s *etcdServices) Range(ctx context.Context, r *etcdserverpb.RangeRequest) 
 	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
-	defer s.running.RUnlock()
+	defer s.activeCalls.RUnlock()
 	return s.KVServer.Range(ctx, r)
 }
 
@@ -69,7 +69,7 @@ func (s *etcdServices) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*et
 	if err := s.beginCall(); err != nil {
 		return nil, err
 	}
-	defer s.running.RUnlock()
+	defer s.activeCalls.RUnlock()
 	if err := s.meter.admit(ctx, s.KVServer, r.Success); err != nil {
 		return nil, err
 	}
@@ -85,17 +85,17 @@ func (s *etcdServices) Watch(stream etcdserverpb.Watch_WatchServer) error {
 	if err := s.beginCall(); err != nil {
 		return err
 	}
-	defer s.running.RUnlock()
+	defer s.activeCalls.RUnlock()
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	return s.WatchServer.Watch(watchStream{stream, ctx})
+	return s.WatchServer.Watch(cancelableWatchStream{stream, ctx})
 }
 
-// watchStream is a stream that can end before its client does.
-type watchStream struct {
+// cancelableWatchStream is a stream that can end before its client does.
+type cancelableWatchStream struct {
 	etcdserverpb.Watch_WatchServer
 	ctx context.Context
 }
 
-func (s watchStream) Context() context.Context { return s.ctx }
+func (s cancelableWatchStream) Context() context.Context { return s.ctx }

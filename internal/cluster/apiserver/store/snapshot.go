@@ -22,16 +22,16 @@ import (
 // maxRedundantLogBytes limits the size of the log entries that etcd loads at its start although the database already
 // contains them. This release takes a snapshot at every compaction by size. Older releases took one only every 2,000
 // entries, however large.
-const maxRedundantLogBytes = 2 * maxCompactStepBytes
+const maxRedundantLogBytes = 2 * maxCompactAfterBytes
 
 // writeSnapshot adds a snapshot to the files of a stopped etcd. saved is the index of the last log entry that the
 // database contains. The snapshot saves memory, because etcd loads all entries after the newest snapshot.
 //
 // No entry is deleted, and the writes have etcd's own order: the database, the snapshot's file, and then the record in
 // the log. A power cut thus leaves at most a file or an unfinished record, which etcd ignores.
-func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Logger) error {
+func writeSnapshot(dataDir string, savedIndex uint64, logged logSummary, log *zap.Logger) error {
 	dir := filepath.Join(dataDir, "member", "snap")
-	members, err := syncedMembers(filepath.Join(dir, "db"))
+	members, err := readMembersAndSync(filepath.Join(dir, "db"))
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Log
 	// Only etcd 3.6 reads this file, after a downgrade to an earlier minato release.
 	err = snap.New(log, dir).SaveSnap(&raftpb.Snapshot{
 		Data:     etcdserver.GetMembershipInfoInV2Format(log, membership.NewClusterFromMembers(log, 0, members)),
-		Metadata: &raftpb.SnapshotMetadata{Index: &saved, Term: &logged.savedTerm, ConfState: &voters},
+		Metadata: &raftpb.SnapshotMetadata{Index: &savedIndex, Term: &logged.savedTerm, ConfState: &voters},
 	})
 	if err != nil {
 		return err
@@ -54,11 +54,11 @@ func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Log
 	}
 
 	walDir := filepath.Join(dataDir, "member", "wal")
-	record := &walpb.Snapshot{Index: &saved, Term: &logged.savedTerm, ConfState: &voters}
+	record := &walpb.Snapshot{Index: &savedIndex, Term: &logged.savedTerm, ConfState: &voters}
 
 	// etcd ignores a snapshot beyond the commit index, and the index in the log may lag. Raise it to saved, which is safe
 	// because every entry in the database was committed.
-	logged.state.Commit = new(max(logged.state.GetCommit(), saved))
+	logged.state.Commit = new(max(logged.state.GetCommit(), savedIndex))
 	err = appendSnapshot(walDir, record, logged.state, log)
 	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(log, walDir) { // as etcd does with an unfinished write
 		err = appendSnapshot(walDir, record, logged.state, log)
@@ -66,9 +66,9 @@ func writeSnapshot(dataDir string, saved uint64, logged logSummary, log *zap.Log
 	return err
 }
 
-// syncedMembers returns the members of the etcd cluster. It also syncs the database, because a process that was killed
+// readMembersAndSync returns the members of the etcd cluster. It also syncs the database, because a process that was killed
 // may have left its last commit in the page cache.
-func syncedMembers(file string) (members []*membership.Member, err error) {
+func readMembersAndSync(file string) (members []*membership.Member, err error) {
 	db, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true})
 	if err != nil {
 		return nil, err

@@ -47,7 +47,7 @@ type Store struct {
 	dir             string
 	log             *slog.Logger
 	stopHousekeeper func() // nil without a housekeeper
-	stopPurging     func()
+	stopWALPurge    func()
 	lock            *os.File
 	failure         *fatalErrorHook
 	stopped         chan struct{} // closed when etcd has stopped or failed
@@ -57,7 +57,7 @@ type Store struct {
 // ErrLocked: two writers would destroy each other's data.
 func Start(ctx context.Context, cfg Config) (*Store, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, explainError(cfg.Dir, fmt.Errorf("create the store's folder: %w", err))
+		return nil, withAdvice(cfg.Dir, fmt.Errorf("create the store's folder: %w", err))
 	}
 
 	path := filepath.Join(cfg.Dir, "lock")
@@ -66,14 +66,14 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("%w: %s is locked", ErrLocked, path)
 	}
 	if err != nil {
-		return nil, explainError(cfg.Dir, err)
+		return nil, withAdvice(cfg.Dir, err)
 	}
 
 	s := &Store{
 		lock:    lock,
 		failure: newFatalErrorHook(cfg.Dir),
 		stopped: make(chan struct{}),
-		meter:   &quotaMeter{wrote: wake.New()},
+		meter:   &quotaMeter{writeSignal: wake.New()},
 		dir:     cfg.Dir,
 		log:     cfg.Log,
 	}
@@ -105,10 +105,10 @@ func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 
 	go func() { // ends with ctx
 		defer close(ended)
-		s.startPurging()
-		defer func() { s.stopPurging() }() // read the field late: defragment restarts purging and replaces it
+		s.startWALPurge()
+		defer func() { s.stopWALPurge() }() // read the field late: defragment restarts purging and replaces it
 		h := &housekeeper{Store: s}
-		err := h.prepare(ctx, quota)
+		err := h.setUpQuota(ctx, quota)
 		prepared <- err
 		if err == nil {
 			h.run(ctx, compactInterval)
@@ -151,10 +151,10 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	select {
 	case r := <-started:
 		if r.err != nil {
-			return explainError(cfg.Dir, fmt.Errorf("start etcd: %w", unreadableError{r.err}))
+			return withAdvice(cfg.Dir, fmt.Errorf("start etcd: %w", unreadableError{r.err}))
 		}
 		e = r.etcd
-		s.failure.filesRead.Store(true) // later failures no longer suggest damaged files
+		s.failure.hasReadFiles.Store(true) // later failures no longer suggest damaged files
 	case <-s.failure.done:
 		return s.failure.err
 	}
@@ -200,7 +200,7 @@ func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {
 	// There are no other voters, so the election can be over in a tenth of a second.
 	c.TickMs, c.ElectionMs = 20, 100
 	c.QuotaBackendBytes = -1 // see quotaMeter
-	c.MaxWalFiles = 0        // see startPurging
+	c.MaxWalFiles = 0        // see startWALPurge
 	c.MaxTxnOps = maxTxnOps
 	c.WatchProgressNotifyInterval = time.Minute // as often as a watch cache sends bookmarks
 

@@ -10,8 +10,8 @@ import (
 // writeRevisions tracks the revision of the last write to each resource, by key prefix. The prefix is
 // /registry/GROUP/RESOURCE if the group has a dot, and otherwise has two levels, such as /registry/pods.
 type writeRevisions struct {
-	mu   sync.Mutex
-	last map[string]int64
+	mu           sync.Mutex
+	lastByPrefix map[string]int64
 }
 
 // record notes revision as the last write to the resource of each put or delete in ops.
@@ -34,16 +34,16 @@ func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 		}
 		if len(parts) > depth {
 			folder := string(bytes.Join(parts[:depth], []byte("/")))
-			w.last[folder] = max(w.last[folder], revision)
+			w.lastByPrefix[folder] = max(w.lastByPrefix[folder], revision)
 		}
 	}
 }
 
 // LastWriteRevision returns the revision of the last write below a prefix such as /registry/pods, or 0 if there was
 // none since Start. A watch that has reached it has seen every acknowledged write.
-func (s *Store) LastWriteRevision(folder string) int64 {
+func (s *Store) LastWriteRevision(prefix string) int64 {
 	w := &s.services.writes
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.last[folder]
+	return w.lastByPrefix[prefix]
 }

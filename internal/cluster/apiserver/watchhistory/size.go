@@ -9,7 +9,7 @@ const (
 	maxEvents = 1000
 )
 
-func (h *History) tooLarge() bool { return h.bytes > maxBytes || len(h.sizes) > maxEvents }
+func (h *History) tooLarge() bool { return h.totalBytes > maxBytes || len(h.eventSizes) > maxEvents }
 
 // limitSize drops the oldest events while the history is too large. The newest event always stays.
 func (h *History) limitSize() {
@@ -17,7 +17,7 @@ func (h *History) limitSize() {
 	h.lock.RLock()
 	h.forgetSizesBefore(*h.start)
 	var added []reflect.Value
-	for i := h.firstMeasured + len(h.sizes); i < *h.end; i++ {
+	for i := h.firstMeasuredIndex + len(h.eventSizes); i < *h.end; i++ {
 		added = append(added, h.event(i).Elem())
 	}
 	h.lock.RUnlock()
@@ -25,8 +25,8 @@ func (h *History) limitSize() {
 	for _, event := range added {
 		// The previous object is usually that of an earlier event, so only the larger of the two counts.
 		size := max(sizeOf(event.FieldByName("Object")), sizeOf(event.FieldByName("PrevObject")))
-		h.sizes = append(h.sizes, size)
-		h.bytes = h.bytes + size
+		h.eventSizes = append(h.eventSizes, size)
+		h.totalBytes = h.totalBytes + size
 	}
 
 	if !h.tooLarge() {
@@ -34,23 +34,23 @@ func (h *History) limitSize() {
 	}
 
 	// Find the oldest event that may stay by forgetting sizes, and then drop the events before it from the ring.
-	for h.tooLarge() && len(h.sizes) > 1 {
-		h.forgetSizesBefore(h.firstMeasured + 1)
+	for h.tooLarge() && len(h.eventSizes) > 1 {
+		h.forgetSizesBefore(h.firstMeasuredIndex + 1)
 	}
 
 	h.lock.Lock()
 	defer h.lock.Unlock()
 
-	h.dropBefore(h.firstMeasured)
+	h.dropBefore(h.firstMeasuredIndex)
 }
 
 // forgetSizesBefore stops counting the events before start.
 func (h *History) forgetSizesBefore(start int) {
-	for ; h.firstMeasured < start && len(h.sizes) > 0; h.firstMeasured++ {
-		h.bytes -= h.sizes[0]
-		h.sizes = h.sizes[1:]
+	for ; h.firstMeasuredIndex < start && len(h.eventSizes) > 0; h.firstMeasuredIndex++ {
+		h.totalBytes -= h.eventSizes[0]
+		h.eventSizes = h.eventSizes[1:]
 	}
-	h.firstMeasured = max(h.firstMeasured, start)
+	h.firstMeasuredIndex = max(h.firstMeasuredIndex, start)
 }
 
 // sizeOf estimates the memory that a value points to. The API's internal types have no method for this. Private fields

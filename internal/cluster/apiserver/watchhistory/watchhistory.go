@@ -19,8 +19,8 @@ import (
 	"k8s.io/apiserver/pkg/storage/cacher"
 )
 
-// batchDelay gives a change time to reach the ring, and merges the changes of a burst.
-const batchDelay = 100 * time.Millisecond
+// sizeCheckDelay gives a change time to reach the ring, and merges the changes of a burst.
+const sizeCheckDelay = 100 * time.Millisecond
 
 // History is the ring of events of one watch cache. Only one goroutine may trim it.
 type History struct {
@@ -31,12 +31,12 @@ type History struct {
 	lock                              *sync.RWMutex
 	ring                              reflect.Value
 	capacity, minCapacity, start, end *int
-	removed                           *bool
+	hasRemovedEvents                  *bool
 	freshDuration                     *time.Duration // how long upstream promises to keep an event
 
-	firstMeasured int   // the index of the event that sizes starts with
-	sizes         []int // the size of each measured event
-	bytes         int   // the sum of sizes
+	firstMeasuredIndex int   // the index of the event that sizes starts with
+	eventSizes         []int // the size of each measured event
+	totalBytes         int   // the sum of sizes
 }
 
 // New finds the history of a cache. It fails if a new version of upstream has other fields.
@@ -57,7 +57,7 @@ func New(c *cacher.Cacher) (*History, error) {
 		bindField(history, "lowerBoundCapacity", &h.minCapacity),
 		bindField(history, "startIndex", &h.start),
 		bindField(history, "endIndex", &h.end),
-		bindField(history, "removedEventSinceRelist", &h.removed),
+		bindField(history, "removedEventSinceRelist", &h.hasRemovedEvents),
 		bindField(history, "eventFreshDuration", &h.freshDuration),
 		// The fields of an event are only checked here, and read by name later.
 		bindField(event, "Object", new(*runtime.Object)),
@@ -102,7 +102,7 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 			h.expire(now)
 			h.Trim(now)
 		case <-changed:
-			time.Sleep(batchDelay)
+			time.Sleep(sizeCheckDelay)
 		}
 		h.limitSize()
 	}
@@ -143,7 +143,7 @@ func (h *History) dropBefore(start int) {
 	for ; *h.start < start; *h.start++ {
 		h.event(*h.start).SetZero()
 	}
-	*h.removed = true
+	*h.hasRemovedEvents = true
 	// The cache also has a snapshot of all objects for each event. Compact fails only for a malformed number.
 	_ = h.cacher.Compact(strconv.FormatUint(h.event(start).Elem().FieldByName("ResourceVersion").Uint(), 10))
 }

@@ -149,7 +149,7 @@ func TestFreshEventsAreLimitedInBytes(t *testing.T) {
 	for _, last := range []int{200, 399} {
 		old := f.change(last-198, last, large)
 		changed <- struct{}{}
-		err := wait.PollUntilContextTimeout(t.Context(), batchDelay, 30*time.Second, false,
+		err := wait.PollUntilContextTimeout(t.Context(), sizeCheckDelay, 30*time.Second, false,
 			func(context.Context) (bool, error) { runtime.GC(); return old.Value() == nil, nil })
 		if err != nil {
 			t.Fatal("an old version is still in memory")
