@@ -157,7 +157,7 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 	switch {
 	case len(sel.Backends) > 0:
 		sel.Verdict = Forward
-	case slices.ContainsFunc(candidates, canServe):
+	case slices.ContainsFunc(candidates, (*Backend).CanServe):
 		sel.Verdict = Drop // other nodes have backends, so let the client try one of them
 	default:
 		sel.Verdict = Reject
@@ -165,8 +165,8 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 	return sel
 }
 
-// canServe reports whether a backend is ready, or is terminating but still serving.
-func canServe(b *Backend) bool { return b.Ready || (b.Serving && b.Terminating) }
+// CanServe reports whether a backend is ready, or is terminating but still serving.
+func (b *Backend) CanServe() bool { return b.Ready || (b.Serving && b.Terminating) }
 
 // excludeNone is the filter for chooseBackends if neither the policy Local nor topology hints apply.
 func excludeNone(*Backend) ExclusionReason { return notExcluded }

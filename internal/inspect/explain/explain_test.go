@@ -273,7 +273,7 @@ func command(t *testing.T, w explain.World, args []string) string {
 	r, err := trace.Explain(w, q)
 	if err != nil {
 		if !errors.Is(err, explain.ErrInvalidQuery) {
-			t.Errorf("%v is no ErrQuestion", err)
+			t.Errorf("%v is no ErrInvalidQuery", err)
 		}
 		return "error: " + err.Error() + "\n"
 	}

@@ -99,7 +99,7 @@ func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 	hasEndpoints := false
 	for b := range s.AllBackends() {
 		hasEndpoints = true
-		if b.Ready || (b.Serving && !s.Headless) {
+		if b.Ready || (b.CanServe() && !s.Headless) {
 			return true
 		}
 	}
@@ -138,7 +138,7 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 	ready := false
 	added := map[string]bool{} // a dual-stack pod has one backend per IP family
 	for b := range s.Backends(p.Name, p.Protocol) {
-		if (!b.Ready && !b.Serving) || b.Addr.Port() == 0 || added[b.Pod] {
+		if !b.CanServe() || b.Addr.Port() == 0 || added[b.Pod] {
 			continue
 		}
 		ready = true

@@ -25,7 +25,7 @@ func (l *lookup) failIfDNSDown() bool {
 	}
 
 	for b := range s.AllBackends() {
-		if b.Protocol == model.UDP && (b.Ready || b.Serving) {
+		if b.Protocol == model.UDP && b.CanServe() {
 			return false
 		}
 	}
