@@ -42,7 +42,7 @@ func closeFDsOnExec() error {
 }
 
 // runInForeground runs the instance until it stops or receives a signal. SIGINT also shuts down the pods. After SIGTERM
-// the pods keep running, and the next start adopts them. If the start fails, previous (which may be nil) is restarted.
+// the pods keep running, and the next start adopts them. If the start fails, it restarts the replaced process, if any.
 func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.Config, opts run.Options,
 	previous *predecessor, stderr io.Writer) error {
 	// A background process reports its progress, and then the outcome of its start, through a pipe to its parent.
@@ -51,7 +51,7 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 	if fd, err := strconv.Atoi(os.Getenv(progressFDEnv)); err == nil {
 		pipe := os.NewFile(uintptr(fd), "progress")
 		os.Unsetenv(progressFDEnv)
-		_ = os.Chdir("/") // only now, because flags may contain relative paths
+		_ = os.Chdir("/") // the flags, which may hold relative paths, are parsed by now
 		opts.Progress = pipe
 		opts.Detached = true
 
@@ -65,8 +65,8 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 		}
 	}
 
-	// During startup, a signal cancels the instance immediately. Once it is ready, signals are no longer forwarded
-	// automatically, because after SIGINT the instance must keep running until its pods have stopped.
+	// During startup, a signal cancels the instance immediately. Once the instance is ready, the code below decides when
+	// to cancel it, because after SIGINT it must keep running until its pods have stopped.
 	runCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	forwardSignal := func() { cancel(context.Cause(ctx)) }
 	defer forwardSignal()
@@ -98,7 +98,7 @@ func runInForeground(ctx context.Context, inst instance.Instance, cfg instance.C
 		<-running.Done()
 	})
 	if err != nil {
-		fmt.Fprintln(stderr, "minato:", err) // WithGracefulInterrupt reports only the signal
+		fmt.Fprintln(stderr, "minato:", err) // print it here, because WithGracefulInterrupt would hide it
 	}
 	return client.ErrInterrupted
 }
@@ -173,7 +173,7 @@ func startDetached(ctx context.Context, inst instance.Instance, cmd *exec.Cmd, s
 	return nil
 }
 
-// detachTimeout is the last-resort limit for a background start that hangs despite its own, shorter timeouts.
+// detachTimeout is how long to wait for a background start. It is a last resort: the start has shorter timeouts itself.
 const detachTimeout = 30 * time.Minute
 
 var errStartStopped = errors.New("the start was stopped from outside, as by `minato down`")
@@ -232,8 +232,8 @@ func copyProgress(w io.Writer, r io.Reader) (sawEnd bool, failure string, err er
 
 		switch {
 		case found:
-			// Read the error text after the marker, but only for a moment. minato's first release leaks the pipe to containerd,
-			// so EOF may never come.
+			// Read the error text after the marker, with a timeout. EOF may never come if the child is minato's first release,
+			// which lets containerd inherit the pipe.
 			if pipe, ok := r.(*os.File); ok {
 				_ = pipe.SetReadDeadline(time.Now().Add(3 * time.Second))
 			}

@@ -34,16 +34,15 @@ func readConfigFile(c *cobra.Command, file string) (config configFile, err error
 			values = []string{""}
 		}
 
-		// Adapt the values to the flag's type. An unknown flag is reported by Set below.
+		// Adapt the values to the flag's type. For an unknown flag, Flags().Set reports the error later.
 		if f := c.Flags().Lookup(s.Name); f != nil {
 			kind := f.Value.Type()
-			switch {
-			case kind == "stringSlice" || kind == "stringArray":
-				// These flags accept any number of values.
-			case len(values) > 1:
-				_, err := s.SingleValue() // called for its error: this flag takes no list
+			acceptsList := kind == "stringSlice" || kind == "stringArray"
+			if len(values) > 1 && !acceptsList {
+				_, err := s.SingleValue() // returns the error for an unexpected list
 				return err
-			case kind == "bool":
+			}
+			if kind == "bool" {
 				values = []string{flagfile.NormalizeBool(values[0])}
 			}
 		}
@@ -66,8 +65,8 @@ var (
 	nodeWordPattern = regexp.MustCompile(`(^| )nodes?\b`)
 )
 
-// addErrorLocation adds the file name and line number to an error that mentions a flag set by the config file. It is
-// needed for errors from validating all flags together, where the origin of a value is no longer known.
+// addErrorLocation adds the config file's name and line number to an error that mentions a flag from that file. It is
+// for errors that are found after parsing, when all flags are validated together.
 func (f configFile) addErrorLocation(err error) error {
 	if err == nil {
 		return nil

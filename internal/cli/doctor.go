@@ -48,8 +48,8 @@ func doctorCommand(o *options) *cobra.Command {
 	})
 }
 
-// markChecksNeedingRoot replaces the findings that depend on the instance's settings with a warning to run as root. It is
-// used when the user lacks permission to read those settings.
+// markChecksNeedingRoot replaces the findings that depend on the instance's settings with a warning to run as root. It
+// is used when the user lacks permission to read those settings.
 func markChecksNeedingRoot(findings []doctor.Finding, inst instance.Instance, rootCommand string) []doctor.Finding {
 	for i, f := range findings {
 		if slices.Contains([]string{"ranges", "firewall", "port 10250", "port 80", "API port"}, f.Check) {

@@ -181,7 +181,7 @@ func (o *options) loadImage(c *cobra.Command, source string) error {
 // openImage returns source as an image archive. source is an archive file, a directory with an OCI layout, or the name
 // of an image in Docker or Podman.
 func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
-	// fileProblem says why source is not usable as a file. It starts the error if source is not an image name either.
+	// fileProblem says why source cannot be read as a file. It becomes part of the error if no image has that name either.
 	fileProblem := "there is no such file"
 	info, err := os.Stat(source)
 	switch {
@@ -194,7 +194,7 @@ func openImage(ctx context.Context, source string) (io.ReadCloser, error) {
 	case images.IsOCILayout(source):
 		return pipeArchive(func(w io.Writer) error { return images.ArchiveOCILayout(w, source) }), nil
 	case !strings.Contains(source, ":"):
-		// A directory without an image. With a tag, as in myapp:dev, the user did not mean the directory.
+		// The directory contains no image. This message is skipped for a name like myapp:dev, which likely means an image.
 		fileProblem = "the directory is not an OCI layout (no index.json and blobs)"
 	}
 

@@ -61,7 +61,7 @@ func kubectlCommand(o *options) *cobra.Command {
 				}
 				os.Setenv("KUBECONFIG", list)
 			case !hasClusterFlag:
-				// The user's own kubeconfig contains the instance's context.
+				// Select the instance's context in the user's own kubeconfig.
 				args = append([]string{"--context=" + inst.KubeContext()}, args...)
 			}
 
@@ -95,8 +95,8 @@ func cutInstanceFlags(args []string) (flags map[string]string, rest []string) {
 	return flags, args
 }
 
-// invokesKubectlPlugin reports whether args invoke a kubectl plugin. A plugin cannot be given --context: kubectl accepts no flags
-// before the plugin's name, and the plugin itself may not support the flag.
+// invokesKubectlPlugin reports whether args invoke a kubectl plugin. A plugin cannot be given --context: kubectl
+// accepts no flags before the plugin's name, and the plugin itself may not support the flag.
 func invokesKubectlPlugin(args []string) bool {
 	if len(args) == 0 || strings.HasPrefix(args[0], "-") {
 		return false

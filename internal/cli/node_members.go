@@ -89,7 +89,7 @@ func (o *options) drainNode(
 		return err
 	}
 
-	// Condition is set by a simulated failure. A paused node is still on the network; a stopped or killed one is not.
+	// node.Condition names a simulated failure, if any. A paused node is still reachable; a stopped or killed one is not.
 	paused := node.Condition == fleet.AgentPaused
 	opts.NodeUnreachable = node.Condition != "" && !paused
 	if err := api.Drain(ctx, opts); err != nil {
@@ -100,7 +100,8 @@ func (o *options) drainNode(
 	if err != nil {
 		return err
 	}
-	// Move the traffic away with "stop". A paused agent applies no changes, so resume it first.
+	// Stop the node, as `minato node stop` does, to move its traffic away. A paused node must be resumed first, because it
+	// applies no changes.
 	if paused {
 		if _, err := socket.ChangeNode(ctx, "start", opts.Node, 0); err != nil {
 			return err
@@ -111,8 +112,8 @@ func (o *options) drainNode(
 		return err
 	}
 
-	// Wait until a killed node is NotReady. Before that, only its missed heartbeats keep connections away from it,
-	// and the new minato process does not track the heartbeats of a removed node.
+	// Wait until a killed node is marked NotReady. Until then, other nodes avoid it only because it misses heartbeats, and
+	// the minato process that takes over will not track the heartbeats of a removed node.
 	for node.Ready && node.Condition != "" {
 		if err := wake.Sleep(ctx, pollInterval); err != nil {
 			return err

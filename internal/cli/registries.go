@@ -19,8 +19,8 @@ func parseDir(text string) (string, error) {
 	return filepath.Abs(path)
 }
 
-// checkRegistryHosts returns an error if a new --registry-hosts directory contains invalid files. The directory saved
-// by an earlier start is not checked, so that one invalid file cannot keep the whole cluster down after a reboot.
+// checkRegistryHosts returns an error if the --registry-hosts directory contains invalid files. It skips the check if
+// the directory is the same as at the last start, so that one invalid file cannot keep the cluster down after a reboot.
 func checkRegistryHosts(dir, savedDir string) error {
 	if dir == savedDir {
 		return nil

@@ -27,13 +27,13 @@ import (
 // and takes over from that successor. It keeps its PID, so the cluster stays attached to the same terminal, systemd
 // unit or container.
 
-// pollInterval is how often a command checks on a handover or a node that it is waiting for.
+// pollInterval is how often a command checks while it waits for another minato process or for a node.
 const pollInterval = 50 * time.Millisecond
 
-// restartWithNodes hands the instance over to a new process that runs the nodes of next. If that fails, it rolls back
-// to the previous nodes. The caller must hold LockNodes.
+// restartWithNodes replaces the running minato process with one that runs the nodes in next.Nodes. If that fails, it
+// rolls back to the previous nodes. The caller must hold LockNodes.
 func restartWithNodes(ctx context.Context, inst instance.Instance, next instance.Config, stderr io.Writer) error {
-	if err := awaitReadyForHandover(ctx, inst); err != nil { // a drain may have taken minutes
+	if err := awaitReadyForHandover(ctx, inst); err != nil { // check again, because draining a node can take minutes
 		return err
 	}
 
@@ -89,8 +89,8 @@ func restartWithNodes(ctx context.Context, inst instance.Instance, next instance
 		err = fmt.Errorf("the cluster keeps its nodes: %w", err)
 	}
 
-	// An old process that ran in the foreground takes the instance back from its successor (see resumeInForeground). From
-	// here on, err holds the failure of a start that was rolled back.
+	// If the old process ran in the foreground, it now restarts itself and takes the instance back (see
+	// resumeInForeground). Wait for that, even after a rollback.
 	if !settings.detached && !isReadyInProcess(inst, pid) {
 		if err := awaitForegroundProcess(ctx, inst, pid, pidfd, stderr); err != nil {
 			return err
@@ -172,7 +172,7 @@ func upReplaceArgs(inst instance.Instance, level slog.Level) []string {
 // resumeInForeground re-executes this process to take the instance back after `minato node add` or `remove` has
 // replaced it. It returns nil if no node change is in progress.
 func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.Level) error {
-	// The node command holds this lock for the whole change, so a failure to take it means that a change is running.
+	// `minato node add` and `remove` hold the nodes lock until they are done.
 	nodesAreChanging := func() bool {
 		unlock, err := inst.LockNodes()
 		if err == nil {
@@ -184,14 +184,14 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 		return nil
 	}
 
-	// Wait for a successor that is ready. If the change fails, the node command first rolls back to the old nodes.
+	// Wait until the new process is ready to be replaced. If it fails to start, wait for the rollback instead.
 	for !canHandOver(inst) && nodesAreChanging() {
 		if wake.Sleep(ctx, pollInterval) != nil {
 			return nil
 		}
 	}
 
-	// Exec returns only on failure. The slice's capacity is limited so that append does not overwrite os.Args.
+	// Exec returns only on failure.
 	exe, err := os.Executable()
 	if err == nil {
 		argv := append(os.Args[:1:1], upReplaceArgs(inst, level)...)
@@ -200,7 +200,8 @@ func resumeInForeground(ctx context.Context, inst instance.Instance, level slog.
 	return fmt.Errorf("resume running the cluster after its nodes changed: %w", err)
 }
 
-// awaitReadyForHandover waits until the instance's process has finished starting, and so can be replaced without downtime.
+// awaitReadyForHandover waits until the instance's process has finished starting, and so can be replaced without
+// downtime.
 func awaitReadyForHandover(ctx context.Context, inst instance.Instance) error {
 	for !canHandOver(inst) {
 		if !client.IsRunning(inst) {

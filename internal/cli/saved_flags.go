@@ -12,7 +12,7 @@ import (
 
 // rememberedFlags returns the flags that still apply from an earlier start, although they were not given this time.
 func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags []string) {
-	// Compute the flags of a default configuration with the same IP families. They are not worth reporting.
+	// Default values are not worth reporting. Find them by building a default configuration with the same IP families.
 	defaultCfg := instance.Config{Kubeconfig: kubeconfigPath(""), NetworkPolicy: netpol.Enforce}
 	for _, f := range cfg.Families {
 		defaultCfg.Families = append(defaultCfg.Families, instance.Family{IPv6: f.IPv6})
@@ -27,7 +27,7 @@ func rememberedFlags(cfg instance.Config, given func(flag string) bool) (flags [
 		case given(name):
 			continue
 		case name != "ip-family" && slices.Contains(defaults, flag):
-			// A default value. --ip-family is exempt, because defaults copies it from cfg.
+			// Skip default values. --ip-family always looks like one, because defaultCfg copies the families from cfg.
 			continue
 		case isNodeFlag && (given("node") || given("nodes") || cfg.HostIsNode):
 			// The nodes are given this time, or this machine is the only node.
@@ -53,7 +53,7 @@ func flagsForConfig(cfg instance.Config) (flags []string) {
 
 	// If the nodes have their default names and addresses, --nodes is enough to describe them.
 	numbered := instance.Config{Families: cfg.Families}
-	numbered, _ = numbered.Complete(len(cfg.Nodes)) // on error the nodes differ, so each is listed with --node
+	numbered, _ = numbered.Complete(len(cfg.Nodes)) // on error, the else branch below lists each node
 	if cfg.ChangedImmutableFlag(withNodes(cfg, numbered.Nodes)) == "" {
 		add("nodes", fmt.Sprint(len(cfg.Nodes)))
 	} else {

@@ -166,7 +166,7 @@ func (t *tutorialRun) listLessons(ctx context.Context) error {
 // started or its progress cannot be read.
 func (t *tutorialRun) describeProgress(ctx context.Context, host *tutorialHost, lesson tutorial.Lesson) string {
 	started, step, err := guide.LoadProgress(ctx, host, lesson.Name)
-	// step is the last one completed. If there is none, IndexFunc returns -1, which gives 0.
+	// step is the ID of the last completed step. If no step is completed, IndexFunc returns -1, and stepsDone is 0.
 	stepsDone := slices.IndexFunc(lesson.Steps, func(s tutorial.Step) bool { return s.ID == step }) + 1
 	switch {
 	case err != nil || !started:
@@ -358,8 +358,8 @@ func (t *tutorialRun) cleanUpLessons(
 	var errs []error
 	startedLessons := 0
 	for _, lesson := range lessons {
-		// A namespace may have a lesson's name without having been created by the tutorial. That is an error only if the user
-		// has named this lesson.
+		// Skip a namespace that has the lesson's name but was not created by the tutorial. Report it as an error only if this
+		// is the only lesson to clean up.
 		started, _, err := guide.LoadProgress(ctx, host, lesson.Name)
 		isForeign := errors.Is(err, guide.ErrForeignNamespace)
 		if err != nil && (!isForeign || len(lessons) == 1) {

@@ -53,7 +53,7 @@ func upCommand(o *options) *cobra.Command {
 			if file, err = readConfigFile(c, f.configPath); err != nil {
 				return client.UsageError(err)
 			}
-			// Pass the settings to a child process as flags. It must not read the file again, which may be a pipe.
+			// Pass the file's settings to any child process as flags. The child cannot read the file again if it is a pipe.
 			args = slices.Concat(args, file.args, []string{"--config="})
 		}
 
@@ -92,8 +92,7 @@ func upCommand(o *options) *cobra.Command {
 			return err
 		}
 
-		// Remember the process that is being replaced, to restart it if this start fails. previous stays nil otherwise, which
-		// rollBackOnError allows.
+		// With --replace, remember the running process, so that it can be restarted if this start fails.
 		var previous *predecessor
 		if f.replace && !detached {
 			previous = findPredecessor(inst, c.ErrOrStderr())
@@ -115,7 +114,7 @@ func upCommand(o *options) *cobra.Command {
 			log.Warn("restarting", "error", err)
 			return restartProcess(inst, f.logLevel.String())
 		}
-		// The instance may have stopped because `minato node add` or `remove` replaced this process. If so, take it back.
+		// If `minato node add` or `remove` has replaced this process, take the instance back into the foreground.
 		if err == nil && !detached {
 			return resumeInForeground(c.Context(), inst, f.logLevel)
 		}

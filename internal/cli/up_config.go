@@ -70,8 +70,8 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 		cfg, routers, err = machine.ConfigureHostNode(cfg)
 		if err != nil {
 			if f.requestsNewHostAddr(saved) {
-				// Keep only the error's text. Otherwise awaitConfig would take a mistyped address for a network that is not up yet,
-				// and wait.
+				// The user has probably mistyped the address. Drop the error's type, because awaitConfig would otherwise wait for
+				// the network to come up.
 				return cfg, client.UsageError(errors.New(err.Error()))
 			}
 			return cfg, err
@@ -93,7 +93,7 @@ func (f *upFlags) buildConfig(c *cobra.Command, inst instance.Instance) (instanc
 	return cfg, immutableFlagError(inst, changedFlag)
 }
 
-// requestsNewHostAddr reports whether --node gives the single node an address that it did not have in saved.
+// requestsNewHostAddr reports whether --node gives the only node an address that is not in the saved configuration.
 func (f *upFlags) requestsNewHostAddr(saved instance.Config) bool {
 	nodes := f.cfg.Nodes
 	if len(nodes) != 1 || len(nodes[0].Addrs) == 0 {
@@ -136,7 +136,7 @@ func (f *upFlags) applyTo(cfg *instance.Config, given func(flag string) bool) er
 	setIf(given("shutdown-grace"), &cfg.ShutdownGracePeriod, f.cfg.ShutdownGracePeriod)
 	setIf(given("registry-hosts"), &cfg.RegistryHostsDir, f.cfg.RegistryHostsDir)
 
-	// These two also get their defaults here if nothing is saved yet.
+	// Set the kubeconfig and the IP families even without their flags, if no value is saved yet.
 	setIf(cfg.Kubeconfig == "" || given("kubeconfig"), &cfg.Kubeconfig, kubeconfigPath(f.cfg.Kubeconfig))
 	setIf(given("ip-family") || len(cfg.Families) == 0, &cfg.Families, f.cfg.Families)
 
@@ -179,7 +179,7 @@ func (f *upFlags) completeConfig(cfg *instance.Config, saved instance.Config, ro
 		return nil
 	}
 	if cfg.HostIsNode && slices.Equal(cfg.LoadBalancerRanges, saved.LoadBalancerRanges) {
-		return nil // the machine may have changed networks since; status and Events report that
+		return nil // do not fail on an unchanged range after a network change; status and Events report that
 	}
 	return cfg.CheckLoadBalancer(routers)
 }

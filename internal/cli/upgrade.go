@@ -15,8 +15,8 @@ import (
 	"minato/internal/run/instance"
 )
 
-// upWithUpgradeBackup calls run.Up. If the cluster last ran a different Kubernetes version, it takes a backup first. With
-// --replace, the old process serves that backup, and keeps running if the backup fails.
+// upWithUpgradeBackup starts the instance. If the cluster last ran a different Kubernetes version, it takes a backup
+// first. With --replace, the backup comes from the running process, which keeps running if the backup fails.
 func upWithUpgradeBackup(ctx context.Context, inst instance.Instance, cfg instance.Config,
 	opts run.Options) (*run.RunningInstance, error) {
 	saved, exists, err := inst.LoadConfig()
@@ -36,8 +36,8 @@ func upWithUpgradeBackup(ctx context.Context, inst instance.Instance, cfg instan
 	return run.Up(ctx, inst, cfg, opts)
 }
 
-// ensureUpgradeBackup writes the pre-upgrade backup unless it already exists. An existing backup is kept because the earlier
-// upgrade attempt may have damaged the cluster.
+// ensureUpgradeBackup writes the pre-upgrade backup unless it already exists. An existing backup is kept, because the
+// earlier upgrade attempt may have damaged the cluster.
 func ensureUpgradeBackup(ctx context.Context, inst instance.Instance, progress io.Writer) error {
 	file := inst.UpgradeBackupPath(kubeversion.Minor)
 	if _, err := os.Lstat(file); err == nil {
@@ -54,8 +54,8 @@ func ensureUpgradeBackup(ctx context.Context, inst instance.Instance, progress i
 	return err
 }
 
-// predecessor describes the process that `up --replace` takes over from. That process exits even if its successor
-// fails, so this holds everything needed to start it again.
+// predecessor holds everything needed to restart the process that `up --replace` replaces. That process exits even if
+// the new one fails to start.
 type predecessor struct {
 	inst           instance.Instance
 	pid            int
@@ -67,7 +67,7 @@ type predecessor struct {
 // findPredecessor returns the process that runs the instance. It returns nil if there is none, or if the binary and
 // settings needed to restart it cannot be read.
 func findPredecessor(inst instance.Instance, stderr io.Writer) *predecessor {
-	running := client.IsRunning(inst) // check first: the PID of an exited lock holder may have been reused
+	running := client.IsRunning(inst) // the PID in a stale lock may belong to another process
 	pid, err := inst.LockHolder()
 	if err != nil || !running {
 		return nil
@@ -119,7 +119,8 @@ func (p *predecessor) restart(ctx context.Context, stderr io.Writer) error {
 	}
 	defer os.RemoveAll(dir)
 
-	// The binary's file may be deleted, so run it through our open descriptor. The link's name becomes the process name.
+	// An upgrade may have deleted the old binary, so run it through our open file descriptor. Use a symlink, so that the
+	// process is named "minato".
 	link := filepath.Join(dir, "minato")
 	openBinary := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), p.binary.Fd())
 	if err := os.Symlink(openBinary, link); err != nil {
@@ -135,7 +136,7 @@ func (p *predecessor) restoreSettings() error {
 		return err
 	}
 
-	// If the predecessor itself still holds the lock, it is safe to save without it.
+	// Save even without the lock if its holder is the predecessor itself.
 	unlock, err := p.inst.Lock()
 	if err == nil {
 		defer unlock()

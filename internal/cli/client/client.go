@@ -28,7 +28,7 @@ func Main(program string, args []string) int {
 func newPluginRoot() *cobra.Command {
 	o := &Options{isPluginBinary: true}
 	root := NewRoot(o, DoctorCommand(o, nil))
-	root.Use = pluginName // for the completion scripts
+	root.Use = pluginName // the generated completion scripts use this name
 	root.Short = "Explain and check the Services of a Kubernetes cluster"
 	root.Long = "`kubectl minato explain` shows where a connection goes, and why, in any cluster.\n" +
 		"The commands use kubectl's current context, unless you give --kubeconfig, --context or --name.\n" +
@@ -64,7 +64,7 @@ type Options struct {
 	Name, StateDir       string
 	NameGiven            func() bool // reports whether --name was given
 	isPluginBinary       bool        // true in the kubectl-minato binary, false in minato or a symlink to it
-	warnedOtherInstances bool        // see WarnOtherInstances
+	warnedOtherInstances bool
 }
 
 // NewRoot returns the root command, with this package's commands and extraCommands as its subcommands.
@@ -72,7 +72,7 @@ func NewRoot(o *Options, extraCommands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{Use: "minato", Version: o.versionLine(), SilenceUsage: true, SilenceErrors: true}
 	root.SetVersionTemplate("{{.Version}}\n")
 
-	root.Flags().Bool("version", false, "print the version") // without cobra's -v, which kubectl uses for its log
+	root.Flags().Bool("version", false, "print the version") // no -v shorthand, which means verbosity in kubectl
 	root.PersistentFlags().StringVar(&o.Name, "name", instance.DefaultName, "name of the instance")
 	o.NameGiven = func() bool { return root.PersistentFlags().Changed("name") }
 	root.PersistentFlags().Var(SingleValue(&o.StateDir, "", flagfile.ExpandPath), "state-dir",

@@ -41,7 +41,7 @@ func completionCommand() *cobra.Command {
 // addNameCompletions makes c and its subcommands complete node names (for --node and NODE) and Service names from the
 // running instance.
 func (o *Options) addNameCompletions(c *cobra.Command) {
-	if f := c.Flags().Lookup("node"); f != nil && f.Value.Type() == "string" { // the --node of `up` names new nodes
+	if f := c.Flags().Lookup("node"); f != nil && f.Value.Type() == "string" { // skips `up --node`, which names new nodes
 		_ = c.RegisterFlagCompletionFunc("node", o.completeNodeNames)
 	}
 

@@ -89,7 +89,8 @@ func explainCommand(o *Options) *cobra.Command {
 
 	c.Flags().BoolVar(&e.checkAll, "all", false,
 		"check every Service, Ingress, Gateway and route of the namespace, and the addresses that its workloads call")
-	c.Flags().BoolVar(&e.listCalls, "calls", false, "also list the calls of all workloads, with their verdicts; implies --all")
+	c.Flags().BoolVar(&e.listCalls, "calls", false,
+		"also list the calls of all workloads, with their verdicts; implies --all")
 	c.Flags().BoolVar(&e.strict, "strict", false,
 		"exit with code 6 if the answer is not certain or, with --all, if a call of a workload is doubtful")
 	c.Flags().BoolVarP(&e.allNamespaces, "all-namespaces", "A", false, "check all namespaces; implies --all")

@@ -34,7 +34,7 @@ func (e *explainFlags) explainFromFiles(c *cobra.Command) error {
 		return errors.Join(err, manifestErr)
 	}
 
-	// The result ignores invalid objects, so a manifest error takes precedence over the result's exit code.
+	// Report invalid manifests rather than the verdict's exit code, because the verdict ignores the invalid objects.
 	printErr := printResult(c.OutOrStdout(), e.output, result, e.text.writeResult, result.ExitCode(e.strict))
 	return cmp.Or(manifestErr, printErr)
 }

@@ -49,7 +49,7 @@ func (e *explainFlags) printReport(c *cobra.Command, report check.Report) error 
 		report.Calls = nil
 	}
 
-	// printResult does not know SARIF and GitHub annotations, so pass them as text with their own write functions.
+	// printResult has no SARIF or GitHub format. For these, select the text format and replace its write function.
 	output := e.output
 	writeText := e.text.writeReport
 	switch output {

@@ -28,14 +28,14 @@ func (o *Options) AddInstallationFlags(c *cobra.Command, i *Installation) {
 		"namespace in which minato is installed (default: auto-detect)")
 }
 
-// shouldQueryPods reports whether the command should query minato's pods in a cluster. If not, the command should query an
-// instance with printResponse. podFlags names the command's flags that apply only to pods.
+// shouldQueryPods reports whether the target is a cluster in which minato runs as pods. Otherwise the target is a
+// `minato up` instance, which printResponse can query. podFlags names the command's flags that apply only to pods.
 func (i *Installation) shouldQueryPods(podFlags ...string) bool {
 	if !i.IsCluster() {
 		return false
 	}
-	// The kubeconfig may point to a `minato up` instance. Check that, unless a flag for pods was given, and keep the
-	// client for printResponse.
+	// The kubeconfig may point to a `minato up` instance, which has no minato pods. Test for that, unless the user has
+	// given a flag that applies only to pods.
 	if rejectClusterFlags(i.command, podFlags...) == nil {
 		i.remoteClient = i.remoteInstance(i.command.Context())
 	}

@@ -77,7 +77,7 @@ func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (othe
 	}
 
 	var paths []string
-	mayBeManifest := len(args) > 1 || !needsDestination // otherwise the only argument is the destination
+	mayBeManifest := len(args) > 1 || !needsDestination // a single argument is probably the destination
 	for _, arg := range args {
 		_, err := os.Stat(arg)
 		exists := err == nil
@@ -88,8 +88,8 @@ func (m *manifestFlags) extractPaths(args []string, needsDestination bool) (othe
 		}
 	}
 
-	// If no argument is left for the destination, one was mistaken for a path: a directory may have the same name as a
-	// Service. Take back the first path that is not named like a manifest.
+	// If every argument looked like a path, the destination may be a Service with the same name as a directory. Use the
+	// first argument without a manifest's file name as the destination.
 	i := slices.IndexFunc(paths, func(path string) bool { return !repository.HasManifestName(path) })
 	if needsDestination && len(others) == 0 && i >= 0 {
 		others = []string{paths[i]}

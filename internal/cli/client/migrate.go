@@ -14,7 +14,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// exitBehaviorDiffers is the exit code of `migrate ingress --strict` if any Ingress would behave differently or fail closed.
+// exitBehaviorDiffers is the exit code of `migrate ingress --strict` if any Ingress would behave differently or fail
+// closed.
 const exitBehaviorDiffers = 3
 
 func migrateCommand(o *Options) *cobra.Command {
@@ -99,7 +100,7 @@ func (f *migrateIngressFlags) run(c *cobra.Command) error {
 		return err
 	}
 
-	// The result ignores invalid objects, so a manifest error takes precedence over exitBehaviorDiffers.
+	// Report invalid manifests rather than differences, because the check has skipped the invalid objects.
 	err = manifestErrors(migration.Errors)
 	if err == nil && f.strict && !migration.IsLossless() {
 		err = &ExitError{Code: exitBehaviorDiffers, Err: errors.New("something differs from ingress-nginx, or fails closed")}

@@ -198,7 +198,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 		err = controlsocket.Encode(out, m.output, report)
 	}
 
-	// Blocking findings fail only a dry run.
+	// Findings that block a migration set the exit code only in a dry run.
 	if err == nil && m.Direction == "" && len(report.Blocked) > 0 {
 		return &ExitError{Code: ExitFailed}
 	}
@@ -206,7 +206,7 @@ func (m *clusterMigration) run(ctx context.Context, out, progress io.Writer) err
 }
 
 // printValues prints the Helm values for the cluster. It fails if any objects could not be read, because the values
-// could then be wrong: without Cilium's settings, for example, they would start a second proxy.
+// could then be wrong. For example, if Cilium's settings are unreadable, minato might run a second Service proxy.
 func (m *clusterMigration) printValues(out io.Writer, values preflight.Values, readErrors []error) error {
 	if len(readErrors) > 0 {
 		return fmt.Errorf("the values could be wrong: %w", errors.Join(readErrors...))

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// A symlink to minato with one of these names acts as a kubectl plugin (see kubectl plugin --help). kubectl runs the
-// first for commands, and the second for shell completion.
+// A symlink to minato with one of these names acts as a kubectl plugin. kubectl runs kubectl-minato for commands, and
+// kubectl_complete-minato for shell completion.
 const (
 	pluginName           = "kubectl-minato"
 	completionPluginName = "kubectl_complete-minato"

@@ -150,7 +150,7 @@ func (f *serviceFlags) forwardPorts(c *cobra.Command) (err error) {
 		target.Port = p.Port
 		target.Protocol = p.Protocol
 		dial := func(context.Context) (net.Conn, error) {
-			// Use the command's context, so that its end cancels the dial before the listeners are closed.
+			// Dial with the command's context, so that Ctrl-C aborts pending dials before the listeners are closed.
 			conn, err := api.Dial(c.Context(), target)
 			if err != nil {
 				logLine(err.Error())

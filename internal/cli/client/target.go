@@ -22,7 +22,8 @@ type Target struct {
 	command *cobra.Command
 }
 
-// AddTargetFlags adds --kubeconfig and --context to c, and stores their values in t. Their help texts start with verb.
+// AddTargetFlags adds --kubeconfig and --context to c, and stores their values in t. verb is the first word of their
+// help texts, such as "explain".
 func (o *Options) AddTargetFlags(c *cobra.Command, t *Target, verb string) {
 	t.options = o
 	t.command = c
@@ -31,15 +32,15 @@ func (o *Options) AddTargetFlags(c *cobra.Command, t *Target, verb string) {
 	c.Flags().StringVar(&t.Context, "context", "", verb+" the cluster of this kubeconfig context")
 }
 
-// IsCluster reports whether the command queries a cluster through its API, rather than the local instance through its
-// control socket. Without --kubeconfig, --context or --name, minato queries the instance, and `kubectl minato` follows
-// kubectl's current context.
+// IsCluster reports whether the command should use a cluster's Kubernetes API instead of the local instance's control
+// socket. By default, `minato` uses the local instance, and `kubectl minato` follows kubectl's current context.
 func (t *Target) IsCluster() bool {
 	if t.Kubeconfig != "" || t.Context != "" {
 		return true
 	}
 
-	// minato itself defaults to the instance, and so does the plugin with --name. Only the plugin has a display name.
+	// Use the local instance, unless this is `kubectl minato` without --name. A display name is set only in `kubectl
+	// minato`.
 	o := t.options
 	isPlugin := t.command.Root().Annotations[cobra.CommandDisplayNameAnnotation] != ""
 	if !isPlugin || o.NameGiven() {
@@ -55,8 +56,8 @@ func (t *Target) IsCluster() bool {
 		return true
 	}
 
-	// The context is the instance's own, or there is none. The standalone plugin still uses the API if it cannot reach
-	// the control socket: the instance may belong to another user, or run on another machine.
+	// kubectl's context is empty or points to the instance. The kubectl-minato binary then uses the API only if it cannot
+	// reach the control socket, as when the instance belongs to another user or runs on another machine.
 	return o.isPluginBinary && !isReachable(inst)
 }
 

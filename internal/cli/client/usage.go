@@ -55,7 +55,7 @@ func kubectlCommands() []string {
 
 // similarWords returns the words in a list that resemble a misspelled word.
 func similarWords(word string, list []string) []string {
-	words := &cobra.Command{SuggestionsMinimumDistance: 2} // cobra finds similar words only among commands
+	words := &cobra.Command{SuggestionsMinimumDistance: 2} // use dummy commands, to reuse cobra's suggestions
 	for _, w := range list {
 		words.AddCommand(&cobra.Command{Use: w, Run: func(*cobra.Command, []string) {}})
 	}

@@ -41,9 +41,9 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 )
 
-// buildAdmissionChain returns upstream's default plugins in upstream's order, plus the plugin NotEnforced. It omits
-// NodeDeclaredFeatureValidator, because the kubelets declare no features. The plugins for webhooks and policies are
-// built only when the first such object is configured.
+// buildAdmissionChain returns upstream's default admission plugins in upstream's order, plus minato's NotEnforced
+// plugin. It omits NodeDeclaredFeatureValidator, because minato's kubelets declare no features. The plugins for
+// webhooks and admission policies are built on first use.
 func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Authorizer) (admission.Interface, error) {
 	init, err := s.admissionInitializers(ctx, authz)
 	if err != nil {
@@ -100,7 +100,8 @@ func (s *Server) buildAdmissionChain(ctx context.Context, authz authorizer.Autho
 	return chain, nil
 }
 
-// discoveryPeriod is how soon admission policies learn about new kinds of parameters. It is upstream's value.
+// discoveryPeriod is how often admission policies refresh their list of kinds, to find new paramKinds. It is upstream's
+// value.
 const discoveryPeriod = 10 * time.Second
 
 // admissionInitializers returns the initializers that give the plugins their clients, informers and settings.
@@ -133,7 +134,7 @@ func (s *Server) admissionInitializers(ctx context.Context, authz authorizer.Aut
 	return append(admission.PluginInitializers{generic}, controlPlaneInitializers...), nil
 }
 
-// emptyPluginConfig leaves every plugin at its defaults.
+// emptyPluginConfig leaves every admission plugin at its defaults.
 type emptyPluginConfig struct{}
 
 func (emptyPluginConfig) ConfigFor(string) (io.Reader, error) { return nil, nil }

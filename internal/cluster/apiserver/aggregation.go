@@ -28,12 +28,11 @@ import (
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 )
 
-// frontProxyUser is the name of the certificate with which the API forwards requests to aggregated APIs.
+// frontProxyUser is the common name of the client certificate that is used to forward requests to aggregated APIs.
 const frontProxyUser = "front-proxy-client"
 
-// aggregation serves APIs that run behind Services, such as metrics-server's, as parts of this API. Each group version
-// has an APIService. Upstream's aggregator, which forwards the requests, is built when the first APIService names a
-// Service.
+// aggregation is the API aggregation layer: it forwards requests to API servers that run behind Services, such as
+// metrics-server. Upstream's aggregator does the forwarding. It is built only once an APIService refers to a Service.
 type aggregation struct {
 	server       *Server
 	crds         crdinformers.CustomResourceDefinitionInformer
@@ -97,7 +96,7 @@ func (a *aggregation) newControllers(ctx context.Context) (run func(), err error
 		running.Go(func() { localAvailability.Run(1, ctx.Done()) })
 		running.Go(func() { trust.Run(ctx, 1) })
 		select {
-		case <-crdsSynced: // if started earlier, autoRegister would delete the APIServices of custom resources
+		case <-crdsSynced: // before the CRDs are synced, autoRegister would delete their APIServices
 			autoRegister.Run(1, ctx.Done())
 		case <-ctx.Done():
 		}
@@ -133,8 +132,10 @@ func (a *aggregation) startAggregatorOnDemand(ctx context.Context, services cach
 }
 
 // newAuthTrustController returns the controller that publishes the ConfigMap
-// kube-system/extension-apiserver-authentication. An aggregated API server lets the holder of a frontProxyUser certificate
-// act as any user. So these certificates have their own CA, which signs no certificate requests.
+// kube-system/extension-apiserver-authentication, which tells aggregated API servers which CAs to trust.
+//
+// The front proxy has a CA of its own, because its certificate can impersonate any user. That CA never signs
+// CertificateSigningRequests.
 func (a *aggregation) newAuthTrustController() (*clusterauthenticationtrust.Controller, error) {
 	clients, err := dynamiccertificates.NewStaticCAContent("clients", a.server.CACertPEM())
 	if err != nil {
@@ -178,7 +179,8 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 		},
 	}
 
-	aggregator, err := config.Complete().NewWithDelegate(genericapiserver.NewEmptyDelegateWithCustomHandler(a.localHandler))
+	aggregator, err := config.Complete().NewWithDelegate(
+		genericapiserver.NewEmptyDelegateWithCustomHandler(a.localHandler))
 	if err != nil {
 		return fmt.Errorf("make the aggregator: %w", err)
 	}
@@ -187,8 +189,8 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 	}
 
 	aggregator.GenericAPIServer.RunPostStartHooks(ctx)
-	// Route requests to the aggregator only once it has read all APIServices. Before that, it would hide the groups of
-	// this API.
+	// Route requests to the aggregator only once it has read all APIServices. Until then, its discovery would omit the
+	// built-in API groups.
 	for _, complete := range aggregator.GenericAPIServer.MuxAndDiscoveryCompleteSignals() {
 		select {
 		case <-complete:
@@ -200,11 +202,10 @@ func (a *aggregation) startAggregator(ctx context.Context) error {
 	return nil
 }
 
-// localAPIServices returns the APIServices of the group versions that this process serves, except those of custom
-// resources.
+// localAPIServices returns the APIServices of the built-in group versions.
 //
-// Their label makes upstream's controller delete an APIService once a later release no longer serves it. Otherwise,
-// discovery would list that group version forever.
+// They carry the "onstart" label. If a later release drops a group version, that label makes upstream's controller
+// delete its APIService. Otherwise, discovery would list the group version forever.
 func localAPIServices() (services []*apiregistrationv1.APIService) {
 	for gv := range servedResources().GroupVersionConfigs {
 		if gv.Group != apiregistrationv1.GroupName {
@@ -218,9 +219,9 @@ func localAPIServices() (services []*apiregistrationv1.APIService) {
 	return services
 }
 
-// metricsAPIService returns the APIService of metrics.k8s.io. Unlike the other built-in APIServices, it can be replaced
-// permanently by a real metrics-server. Helm refuses to install one while this APIService exists, so after a user
-// deletes it, it stays deleted until the next start.
+// metricsAPIService returns the built-in APIService of metrics.k8s.io. A user may replace it permanently with that of a
+// real metrics-server. If the user deletes it, it is not recreated until the next start, because Helm refuses to
+// install metrics-server while it exists.
 func metricsAPIService() *apiregistrationv1.APIService {
 	return newAPIService(metricsv1beta1.SchemeGroupVersion, 100, 100)
 }

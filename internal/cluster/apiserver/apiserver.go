@@ -43,7 +43,7 @@ type Config struct {
 	// ServiceCIDRs are the ranges of ClusterIPs, one for each IP family. Services that ask for no family get an address
 	// of the first range. The first address of that range belongs to the kubernetes Service.
 	ServiceCIDRs []netip.Prefix
-	// MachineAddrs is the value of model.HostAddressesAnnotation.
+	// MachineAddrs are the addresses of host.minato.internal. They are published in an annotation of the kube-dns Service.
 	MachineAddrs []netip.Addr
 	// DNSAddrs are the ClusterIPs of kube-system/kube-dns, inside ServiceCIDRs.
 	DNSAddrs []netip.Addr
@@ -58,13 +58,14 @@ type Config struct {
 	CertificateLifetime time.Duration
 	// EventTTL is how long an Event is kept; zero means an hour, as in upstream.
 	EventTTL time.Duration
-	// Notify tells the user that Start has changed the certificate authority. The log has the same text.
+	// Notify shows the user a message if Start has recreated or re-signed the CA. The message is logged too.
 	Notify func(text string)
-	// Seed may change the store before the API reads it. The key of an object is prefix/GROUP/RESOURCE/NAME.
+	// Seed is optional, and can write objects directly to etcd before the API starts. Their keys have the form
+	// prefix/GROUP/RESOURCE/NAME.
 	Seed func(ctx context.Context, kv clientv3.KV, prefix string) error
 	// PolicyWarning returns the warning for a client that writes a NetworkPolicy; empty if there is none.
 	PolicyWarning func() string
-	// Services connects the subresource services/connect to its targets. If it is nil, the API lacks that subresource.
+	// Services dials a Service for minato's services/connect subresource. If it is nil, that subresource is not served.
 	Services tunnel.ServiceDialer
 	// InstanceHandler serves the paths below controlsocket.APIPath, for accounts that RBAC allows.
 	InstanceHandler http.Handler
@@ -89,7 +90,7 @@ type Server struct {
 	crds           *apiextensions.CustomResourceDefinitions
 	lazyCRDs       *lazyCRDs
 	metricsScheme  *runtime.Scheme // the types of metrics.k8s.io
-	rbacOutdated   bool            // another release wrote the stored RBAC policy
+	rbacOutdated   bool            // the stored RBAC policy is from another minato release
 	systemServices *systemServices
 	nodePorts      *nodePortRegistry
 	runAggregation func() // runs the controllers of aggregated APIs
@@ -155,7 +156,7 @@ func (s *Server) start(ctx context.Context) error {
 		return err
 	}
 
-	serve := generic.PrepareRun().RunWithContext // PrepareRun adds the last paths to the handler
+	serve := generic.PrepareRun().RunWithContext // PrepareRun registers more paths, so it must precede Serve
 	// Upstream's server takes only one listener. The others get HTTP servers of their own with the same handler.
 	for _, l := range s.cfg.Listeners[1:] {
 		serving := *generic.SecureServingInfo
@@ -176,8 +177,8 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 	s.repairClusterIPs(ctx)
 	s.repairNodePorts(ctx)
 
-	// Start the informers that are registered by now with the context of the API. Otherwise, a component that starts
-	// the shared informers would also stop them when it ends.
+	// Start the informers that exist so far, so that they run as long as the API. If another component started them first,
+	// they would stop when that component stops.
 	s.informers.Start(ctx.Done())
 	s.running.Go(func() {
 		defer s.cancel(nil)
@@ -197,7 +198,7 @@ func (s *Server) run(ctx context.Context, serve func(context.Context) error) {
 			s.cancel(nil)
 			s.running.Wait()
 			if err := s.store.Err(); err != nil {
-				s.err = err // the store's failure caused any error of the API, so it replaces that
+				s.err = err // any API error is only a consequence of this one
 			} else {
 				s.err = errors.Join(s.err, errors.New("the store stopped by itself"))
 			}
@@ -235,8 +236,8 @@ func (s *Server) DumpObjects(ctx context.Context) iter.Seq2[store.Object, error]
 	return s.store.Dump(ctx)
 }
 
-// LastWriteRevision returns the resource version of the last write to a resource; 0 if there was none since Start. The
-// group must be empty or have a dot.
+// LastWriteRevision returns the resource version of the last write to a resource, or 0 if there was none since Start.
+// It supports only the core group and groups with a dot in their name, such as discovery.k8s.io.
 func (s *Server) LastWriteRevision(group, resource string) uint64 {
 	folder := resourcePrefix(schema.GroupResource{Group: group, Resource: resource})
 	return uint64(s.store.LastWriteRevision(keyPrefix + "/" + folder))
@@ -248,7 +249,7 @@ func (s *Server) Stop() error {
 	return s.Wait()
 }
 
-// Wait blocks until the API and the store have ended. It returns an error if they ended without Stop or the end of ctx.
+// Wait blocks until the API and the store have stopped. It returns nil if Stop or the context stopped them.
 func (s *Server) Wait() error {
 	<-s.done
 	return s.err

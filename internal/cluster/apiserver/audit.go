@@ -15,15 +15,15 @@ import (
 // namespace's audit level.
 const violationsAnnotation = podsecurity.AuditAnnotationPrefix + podsecurity.AuditViolationsAnnotationKey
 
-// decisionAnnotation has the answer of the authorizer.
+// decisionAnnotation is the audit annotation that says whether the authorizer allowed the request.
 const decisionAnnotation = "authorization.k8s.io/decision"
 
-// auditLog logs two things: objects that violate the level in their namespace's pod-security.kubernetes.io/audit label,
-// and requests for services/connect. There is no other audit log.
+// auditLog is the only audit backend. It logs objects that violate their namespace's Pod Security audit level, and
+// requests for services/connect.
 type auditLog struct{ log *slog.Logger }
 
-// EvaluatePolicyRule restricts auditing to the writes that Pod Security may check, to save time. Requests for
-// services/connect are covered too, because they count as a create in the core group.
+// EvaluatePolicyRule audits only the writes that Pod Security may check, to save time. This includes requests for
+// services/connect, which have the verb "create".
 func (auditLog) EvaluatePolicyRule(a authorizer.Attributes) audit.RequestAuditConfig {
 	isWrite := slices.Contains([]string{"create", "update", "patch"}, a.GetVerb())
 	mayHavePods := slices.Contains([]string{"", "apps", "batch"}, a.GetAPIGroup())
@@ -42,7 +42,8 @@ func (l auditLog) ProcessEvents(events ...*auditapi.Event) bool {
 
 		// Log a services/connect request when its response starts. Denied requests are not logged, because anybody could fill
 		// the log with them.
-		if o := e.ObjectRef; e.Stage == auditapi.StageResponseStarted && isServiceConnect(o.APIGroup, o.Resource, o.Subresource) &&
+		if o := e.ObjectRef; e.Stage == auditapi.StageResponseStarted && isServiceConnect(o.APIGroup,
+			o.Resource, o.Subresource) &&
 			e.Annotations[decisionAnnotation] == "allow" {
 			l.log.Info("connection to a Service through the API", "user", e.User.Username,
 				"request", fmt.Sprintf("%.400s", e.RequestURI), "status", e.ResponseStatus.Code)

@@ -25,7 +25,7 @@ import (
 type tokenConfig struct {
 	issuer          string
 	generator       serviceaccount.TokenGenerator
-	legacyGenerator serviceaccount.TokenGenerator // see secrettokens.go
+	legacyGenerator serviceaccount.TokenGenerator // signs the tokens stored in Secrets
 	keys            serviceaccount.PublicKeysGetter
 }
 
@@ -53,8 +53,8 @@ func newAuthenticator(ca dynamiccertificates.CAContentProvider, t tokenConfig, c
 	core := inf.Core().V1()
 	webhooks := inf.Admissionregistration().V1()
 
-	// Do not use an informer for Secrets: nothing else here needs all Secrets in memory, and tokens are seldom bound to
-	// one. With an empty lister, the getter asks the API.
+	// Pass an empty Secret lister, which makes the getter ask the API for each Secret. An informer would hold all Secrets
+	// in memory, although few tokens are bound to a Secret.
 	secrets := corelisters.NewSecretLister(cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{}))
 	getter := serviceaccountgetter.NewGetterFromClient(client, secrets, core.ServiceAccounts().Lister(),
 		core.Pods().Lister(), core.Nodes().Lister(), webhooks.ValidatingWebhookConfigurations().Lister(),

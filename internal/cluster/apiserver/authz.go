@@ -37,8 +37,8 @@ func newAuthorizer(inf informers.SharedInformerFactory) (authorizer.Authorizer, 
 	return all, roles, err
 }
 
-// awaitRoles delays requests until the RBAC informers have synced. Otherwise, clients that waited for a restart would
-// be told that they lack permissions.
+// awaitRoles delays requests until the RBAC informers have synced. Otherwise, clients that reconnect right after a
+// restart would get "forbidden" errors.
 func awaitRoles(synced ...cache.InformerSynced) authorizer.AuthorizerFunc {
 	var rolesSynced atomic.Bool
 	return func(ctx context.Context, _ authorizer.Attributes) (authorizer.Decision, string, error) {

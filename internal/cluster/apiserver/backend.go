@@ -23,8 +23,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// storageBackend connects upstream's storage of one resource to the store in this process. Upstream's own factory would
-// open one or two gRPC connections for each of some seventy resources, with buffers and goroutines at both ends.
+// storageBackend connects upstream's storage layer directly to the etcd in this process. Upstream's own factory would
+// open one or two gRPC connections for each of about 70 resources, with buffers and goroutines at both ends.
 type storageBackend struct{ store *store.Store }
 
 // newUncachedStorage is a generic.StorageDecorator without a cache: every read goes to the store.
@@ -46,7 +46,7 @@ func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource
 		return nil, nil, fmt.Errorf("store %s: %w", cfg.GroupResource, err)
 	}
 
-	// Subresources share the storage, and each of them destroys it.
+	// Clean up only once: a resource and its subresources share the storage, and each of them calls cleanup.
 	cleanup := sync.OnceFunc(func() {
 		s.Close()
 		disconnect()
@@ -54,8 +54,9 @@ func (b storageBackend) newUncachedStorage(cfg *storagebackend.ConfigForResource
 	return bookmarkingStorage{etcd3.NewStoreWithUnsafeCorruptObjectDeletion(s, cfg.GroupResource)}, cleanup, nil
 }
 
-// bookmarkingStorage sends watch bookmarks for a resource without a watch cache; upstream sends them only from the
-// cache. Without bookmarks, the version of a quiet watch expires, and its client has to list again every few minutes.
+// bookmarkingStorage adds watch bookmarks to resources that have no watch cache; upstream sends them only from the
+// cache. Without bookmarks, the resource version of an idle watch expires, and the client must relist every few
+// minutes.
 type bookmarkingStorage struct{ storage.Interface }
 
 func (b bookmarkingStorage) Watch(ctx context.Context, key string, o storage.ListOptions) (watch.Interface, error) {
@@ -75,7 +76,8 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 		return nil, nil, err
 	}
 
-	// The cache calls its key function for every event, so use that to tell the history trimmer about changes.
+	// Wake the goroutine that trims the cache's history after every event. The key function serves as the hook, because
+	// the cache calls it for each event.
 	changed := wake.New()
 	notifyingKeyFunc := func(o runtime.Object) (string, error) {
 		changed.Notify()
@@ -101,7 +103,7 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 		return nil, nil, fmt.Errorf("cache %s: %w", cfg.GroupResource, err)
 	}
 
-	// Trim the cache's history of events in the background. The cache also works without that.
+	// Trim the cache's history of events in the background. If that is not possible, the cache only needs more memory.
 	trimming, stopTrimming := context.WithCancel(context.Background())
 	if history, err := watchhistory.New(c); err != nil {
 		klog.ErrorS(err, "a watch cache keeps its old events, and needs more memory", "resource", cfg.GroupResource)
@@ -119,8 +121,8 @@ func (b storageBackend) newCachedStorage(cfg *storagebackend.ConfigForResource, 
 	return d, cleanup, nil
 }
 
-// clientWithEndpoint gives the in-process client a dummy endpoint. Upstream asks each endpoint for its version, to
-// learn whether the store supports watch progress. Only then does the watch cache serve consistent reads.
+// clientWithEndpoint gives the in-process etcd client a dummy endpoint. Upstream checks each endpoint for support of
+// watch progress requests. Without that support, the watch cache cannot serve consistent reads.
 type clientWithEndpoint struct{ *clientv3.Client }
 
 func (clientWithEndpoint) Endpoints() []string { return []string{"minato"} }

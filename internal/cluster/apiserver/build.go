@@ -38,8 +38,8 @@ import (
 // another period would get no resync at all.
 const resyncPeriod = 12 * time.Hour
 
-// buildServer creates the server in the order of its dependencies: certificates, a client of its own API,
-// authentication and authorization, resources.
+// buildServer builds the API server: first TLS and the loopback client, then authentication and authorization, and then
+// the resources.
 func (s *Server) buildServer(ctx context.Context) (*genericapiserver.GenericAPIServer, error) {
 	cfg := genericapiserver.NewConfig(legacyscheme.Codecs)
 	if err := s.configureTLS(cfg); err != nil {
@@ -117,7 +117,11 @@ func (s *Server) configureTLS(cfg *genericapiserver.Config) error {
 		return fmt.Errorf("use the certificate authority: %w", err)
 	}
 
-	cfg.SecureServing = &genericapiserver.SecureServingInfo{Listener: s.cfg.Listeners[0], Cert: s.servingCert, ClientCA: ca}
+	cfg.SecureServing = &genericapiserver.SecureServingInfo{
+		Listener: s.cfg.Listeners[0],
+		Cert:     s.servingCert,
+		ClientCA: ca,
+	}
 	s.loopback = &rest.Config{
 		Host:            "https://" + s.cfg.Listeners[0].Addr().String(),
 		QPS:             -1, // no client-side rate limit
@@ -142,13 +146,13 @@ func (s *Server) configureDiscoveryAndStorage(cfg *genericapiserver.Config) {
 	cfg.OpenAPIV3Config = genericapiserver.DefaultOpenAPIV3Config(openapi.GetOpenAPIDefinitions, s.definitionNamer())
 	cfg.OpenAPIV3Config.Info.Title = "Kubernetes"
 
-	// If this function were nil, the first document build would install a default that keeps all definitions in memory
-	// forever.
+	// Set this callback explicitly. If it were nil, building the first document would install a default callback that
+	// keeps all OpenAPI definitions in memory forever.
 	cfg.OpenAPIV3Config.GetOperationIDAndTagsFromRoute = func(r common.Route) (string, []string, error) {
 		return apiopenapi.GetOperationIDAndTags(r.(*restfuladapter.RouteAdapter).Route)
 	}
 
-	cfg.SkipOpenAPIInstallation = true // see installOpenAPI
+	cfg.SkipOpenAPIInstallation = true // installOpenAPI serves the documents instead
 	cfg.EffectiveVersion = newEffectiveVersion()
 	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
 	cfg.MergedResourceConfig = servedResources()
@@ -185,8 +189,8 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 		config: *cfg,
 	}
 
-	// After upstream's filters, such as authentication, a request passes the aggregation, then lazyCRDs, and then reaches
-	// the main server. New calls this function below.
+	// Requests pass through these handlers in order: upstream's filters (such as authentication), aggregation, lazyCRDs,
+	// and the main server.
 	cfg.BuildHandlerChainFunc = func(h http.Handler, c *genericapiserver.Config) http.Handler {
 		aggregation.localHandler = s.lazyCRDs.wrapHandler(h)
 		return genericapiserver.DefaultBuildHandlerChain(aggregation, c)
@@ -200,7 +204,7 @@ func (s *Server) assembleServer(ctx context.Context, cfg *genericapiserver.Confi
 		return nil, err
 	}
 
-	// Clients without aggregated discovery see only this server's own groups, so add the group of CRDs by hand.
+	// Legacy discovery lists only the main server's own groups, so add the CRD server's group, apiextensions.k8s.io.
 	v1 := metav1.GroupVersionForDiscovery{GroupVersion: apiextensionsv1.SchemeGroupVersion.String(), Version: "v1"}
 	server.DiscoveryGroupManager.AddGroup(metav1.APIGroup{
 		Name:             apiextensionsv1.GroupName,

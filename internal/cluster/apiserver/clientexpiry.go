@@ -14,18 +14,19 @@ import (
 )
 
 const (
-	minLifetimeForWarning = 90 * 24 * time.Hour // a user who asks for a shorter certificate expects it to expire
+	minLifetimeForWarning = 90 * 24 * time.Hour // short-lived certificates are meant to expire
 	expiringClientTTL     = 24 * time.Hour      // how long a client is remembered after its last request
 	maxExpiringClients    = 20
 )
 
-// expiringClients remembers the client certificates that are in use and expire soon. minato cannot renew a copy of a
-// kubeconfig, and learns of it only from its requests. It cannot see that a copy was replaced, so entries expire.
+// expiringClients tracks the client certificates that are in use and expire soon, such as those in copies of the
+// kubeconfig, which minato cannot renew. minato cannot tell when a user has replaced such a certificate, so it forgets
+// certificates that are no longer used.
 type expiringClients struct {
 	warnBefore time.Duration // how long before the expiry the warnings start
 
 	mu       sync.Mutex
-	bySerial map[string]expiringClient // by serial number
+	bySerial map[string]expiringClient
 }
 
 type expiringClient struct {

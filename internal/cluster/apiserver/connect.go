@@ -23,7 +23,7 @@ import (
 // connectREST is the subresource services/connect. It is a rest.Connecter, so its requests go through admission like
 // those for pods/exec.
 type connectREST struct {
-	serverCtx context.Context // ends with the API, which does not track upgraded connections
+	serverCtx context.Context // canceled at shutdown; upstream does not close upgraded connections
 	server    *tunnel.Server
 }
 
@@ -56,7 +56,7 @@ func (c connectREST) Connect(
 	}), nil
 }
 
-// serviceConnectRole adds services/connect to the roles edit and admin, which may forward ports of pods already.
+// serviceConnectRole grants services/connect to the edit and admin roles, which may already port-forward to pods.
 func serviceConnectRole() rbacv1.ClusterRole {
 	const to = "rbac.authorization.k8s.io/aggregate-to-"
 	return rbacv1.ClusterRole{
@@ -72,8 +72,8 @@ func serviceConnectRole() rbacv1.ClusterRole {
 	}
 }
 
-// longRunningCheck identifies the requests that have no timeout: upstream's, services/connect, and the instance's own
-// paths.
+// longRunningCheck identifies the requests that have no timeout: upstream's usual ones such as watch and exec,
+// services/connect, and the paths of Config.InstanceHandler.
 func longRunningCheck() request.LongRunningRequestCheck {
 	upstream := filters.BasicLongRunningRequestCheck(sets.NewString("watch", "proxy"),
 		sets.NewString("attach", "exec", "proxy", "log", "portforward"))
@@ -87,8 +87,8 @@ func isServiceConnect(group, resource, subresource string) bool {
 	return group == "" && subresource != "" && resource+"/"+subresource == tunnel.Subresource
 }
 
-// instanceHandler serves Config.InstanceHandler. It cancels requests when running is canceled, or an open dashboard
-// would delay every shutdown.
+// instanceHandler wraps Config.InstanceHandler so that its requests are canceled with serverCtx. Otherwise an open
+// dashboard would delay every shutdown.
 func instanceHandler(serverCtx context.Context, h http.Handler) http.Handler {
 	return http.StripPrefix(controlsocket.APIPath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())

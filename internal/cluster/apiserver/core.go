@@ -52,7 +52,7 @@ type coreGroupBuilder struct {
 	tokens        tokenConfig
 	kubeletConfig kubeletclient.KubeletClientConfig
 	kubeletConns  kubeletConnections
-	transport     http.RoundTripper // to pods and Services
+	transport     http.RoundTripper // connects to pods and Services
 
 	resources    map[string]rest.Storage
 	ipAllocators map[api.IPFamily]ipallocator.Interface
@@ -182,8 +182,8 @@ func reservePorts(ctx context.Context, svc *servicestore.REST, ports portallocat
 		}
 
 		for _, port := range nodePorts {
-			// Three errors are harmless. Port 0 means that there is no NodePort. A port outside the range stays valid, because
-			// the range may have changed. A port may appear twice, for TCP and UDP.
+			// Ignore three harmless errors: port 0, which means no NodePort; a port outside the range, which may have changed
+			// since; and a port that appears twice, for TCP and UDP.
 			err := ports.Allocate(int(port))
 			_, outOfRange := errors.AsType[*portallocator.ErrNotInRange](err)
 			if port == 0 || outOfRange || errors.Is(err, portallocator.ErrAllocated) {
@@ -270,8 +270,8 @@ func (c *coreGroupBuilder) addIndependentResources() error {
 // apiServiceIP returns the ClusterIP of the kubernetes Service.
 func apiServiceIP(services netip.Prefix) netip.Addr { return services.Masked().Addr().Next() }
 
-// newPodTransport returns the transport to pods and Services. It cannot verify their certificates, because their
-// authorities are unknown here.
+// newPodTransport returns the transport with which the API connects to pods and Services. It does not verify their
+// certificates, because their CAs are unknown.
 func newPodTransport(dial func(context.Context, string, string) (net.Conn, error)) *http.Transport {
 	return &http.Transport{DialContext: dial, TLSClientConfig: insecureTLS(), IdleConnTimeout: 30 * time.Second}
 }

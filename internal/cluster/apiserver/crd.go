@@ -29,8 +29,8 @@ func (s *Server) buildCRDServer(main *genericapiserver.Config) (*apiextensions.C
 			CRDRESTOptionsGetter: customResourceOptions{s.store, s.lazyCRDs},
 			MasterCount:          1,
 			ServiceResolver:      s.serviceResolver(),
-			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(newPodTransport(s.cfg.Dial), nil, s.loopback,
-				nil),
+			AuthResolverWrapper: webhook.NewDefaultAuthenticationInfoResolverWrapper(
+				newPodTransport(s.cfg.Dial), nil, s.loopback, nil),
 		},
 	}
 

@@ -21,8 +21,7 @@ import (
 	"minato/internal/cluster/apiserver/pki"
 )
 
-// Users with a client certificate from the instance's authority. RBAC defines their permissions, except for members of
-// system:masters, who are allowed everything.
+// These users authenticate with client certificates from the instance's CA.
 const (
 	adminUser   = "minato-admin"
 	agentUser   = "minato-agent"
@@ -33,14 +32,14 @@ const (
 // for concurrent use.
 type Credentials struct {
 	pki             *pki.Authority
-	proxyPKI        *pki.Authority // see aggregation.newAuthTrustController
+	proxyPKI        *pki.Authority // the CA for requests that are forwarded to aggregated APIs
 	servingCert     *servingCertificate
 	expiringClients *expiringClients
-	loopback        *rest.Config // has all permissions; valid only in this process and until it ends
+	loopback        *rest.Config // the API's own client configuration, with all permissions
 }
 
-// openCredentials opens the certificate authorities. Call it before the store is opened, because it takes an existing
-// store directory as the sign of an existing cluster.
+// openCredentials opens the certificate authorities. Call it before the store creates its directory: if that directory
+// exists but the CA does not, it warns that the CA was lost.
 func openCredentials(cfg Config) (*Credentials, error) {
 	dir := filepath.Join(cfg.Dir, "pki")
 	authority, err := pki.Open(dir)
@@ -80,8 +79,8 @@ func openCredentials(cfg Config) (*Credentials, error) {
 	}, nil
 }
 
-// PrivilegedConfig returns a client configuration with all permissions. It is for the components of this process that
-// have all permissions in upstream Kubernetes too.
+// PrivilegedConfig returns a client configuration with all permissions. Use it only for components that also have all
+// permissions in upstream Kubernetes.
 func (c *Credentials) PrivilegedConfig() *rest.Config { return rest.CopyConfig(c.loopback) }
 
 // SchedulerConfig returns a client configuration for system:kube-scheduler.
@@ -108,7 +107,7 @@ func (c *Credentials) clientConfig(name, user string, groups ...string) (*rest.C
 	cfg.BearerToken = "" // the loopback token would grant all permissions
 	cfg.UserAgent = user
 	cfg.WrapTransport = func(base http.RoundTripper) http.RoundTripper {
-		dial, _ := utilnet.DialerFor(base) // base is client-go's own transport, with the dialer that the caller has set
+		dial, _ := utilnet.DialerFor(base) // reuse the dialer of client-go's transport
 		return &renewingTransport{
 			pki:      c.pki,
 			certName: "client-" + name,

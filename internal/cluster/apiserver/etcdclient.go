@@ -14,7 +14,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// leaseSaveTimeout limits how long a stopping API waits to save the last heartbeats.
+// leaseSaveTimeout limits how long shutdown waits to write the nodes' in-memory Leases to etcd.
 const leaseSaveTimeout = 2 * time.Second
 
 // newClient returns the store client for one resource, its compactor, and a function that closes the client. Leases are
@@ -23,7 +23,7 @@ func (b storageBackend) newClient(cfg *storagebackend.ConfigForResource, prefix 
 	_ etcd3.Compactor, disconnect func(), _ error) {
 	if cfg.GroupResource != coordinationv1.Resource("leases") {
 		kube := &etcdkubernetes.Client{Client: b.store.NewClient()}
-		kube.Kubernetes = kube // the client implements this interface itself
+		kube.Kubernetes = kube // the client provides its own default implementation
 		return kube, b.store, func() { kube.Close() }, nil
 	}
 

@@ -20,7 +20,7 @@ func setFeatures() error {
 		// KEP-4858 refuses a prefix with host bits, such as 192.168.3.0/8 in loadBalancerSourceRanges. Older manifests
 		// contain such prefixes, and the data path masks them.
 		string(features.StrictIPCIDRValidation): false,
-		// etcd's adapter for clients in its own process cannot stream a list.
+		// The in-process etcd client does not support streamed range requests.
 		string(genericfeatures.EtcdRangeStream): false,
 		// Concurrent decoding costs goroutines for each watch and each event, and helps only with slow conversion webhooks.
 		string(genericfeatures.ConcurrentWatchObjectDecode): false,
@@ -33,8 +33,8 @@ func setFeatures() error {
 	return nil
 }
 
-// effectiveVersion adds the full version to upstream's, for /version. Without upstream's linker flags, upstream's code
-// knows only the major and the minor version.
+// effectiveVersion makes /version report the full Kubernetes version. Without the linker flags of a Kubernetes release
+// build, upstream's code knows only the major and minor version.
 type effectiveVersion struct {
 	basecompatibility.EffectiveVersion
 }

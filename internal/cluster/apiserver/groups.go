@@ -86,15 +86,14 @@ func servedResources() *serverstorage.ResourceConfig {
 		coordinationv1.SchemeGroupVersion, eventsv1.SchemeGroupVersion,
 		rbacv1.SchemeGroupVersion, authenticationv1.SchemeGroupVersion, authorizationv1.SchemeGroupVersion,
 		nodev1.SchemeGroupVersion, schedulingv1.SchemeGroupVersion, storagev1.SchemeGroupVersion,
-		resourcev1.SchemeGroupVersion, // the scheduler waits for its informers
+		resourcev1.SchemeGroupVersion, // needed because the scheduler waits for this group's informers to sync
 		admissionregistrationv1.SchemeGroupVersion, certificatesv1.SchemeGroupVersion, flowcontrolv1.SchemeGroupVersion,
 		apiregistrationv1.SchemeGroupVersion, storagemigrationv1.SchemeGroupVersion,
 	)
 	return c
 }
 
-// buildAPIGroups builds all API groups except the core group and apiextensions.k8s.io. kubectl prefers the first
-// version of a group in discovery.
+// buildAPIGroups builds all API groups except the core group and apiextensions.k8s.io.
 func buildAPIGroups(cfg *genericapiserver.Config, client kubernetes.Interface,
 	rules authorizer.RuleResolver, eventTTL time.Duration) ([]*genericapiserver.APIGroupInfo, error) {
 	authz, resources := cfg.Authorization.Authorizer, servedResources()

@@ -20,8 +20,8 @@ type lazyAdmission struct {
 	initializer admission.PluginInitializer
 }
 
-// register adds a placeholder for one of upstream's plugins. The real plugin is built only once the API has an object
-// of the resource configuredBy.
+// register adds a placeholder for one of upstream's admission plugins. The real plugin is built only once an object of
+// configResource exists, such as a ValidatingWebhookConfiguration.
 func (l lazyAdmission) register(plugins *admission.Plugins, name string, register func(*admission.Plugins),
 	configResource schema.GroupResource) error {
 	found, err := l.server.etcd.Get(l.ctx, path.Join(keyPrefix, resourcePrefix(configResource))+"/",
@@ -41,7 +41,7 @@ func (l lazyAdmission) register(plugins *admission.Plugins, name string, registe
 		}),
 	}
 
-	// If such objects are stored from an earlier run, the plugin is needed from the first request on.
+	// An object from an earlier run may already configure the plugin.
 	p.isConfigured.Store(found.Count > 0)
 	plugins.Register(name, func(io.Reader) (admission.Interface, error) { return p, nil })
 	return nil

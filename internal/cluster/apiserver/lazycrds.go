@@ -23,13 +23,13 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 )
 
-// anyResourceVersion is the resource version reported for an unused kind. A watch from this version first sends all existing
-// objects, so a client that got an empty list misses nothing.
+// anyResourceVersion is the resource version in the empty responses for unused kinds. A watch from "0" starts with all
+// existing objects, so the client misses none that are created later.
 const anyResourceVersion = "0"
 
-// lazyCRDs answers this process's own lists and watches of custom resources that nobody has used yet. This saves
-// memory: at the first request for a kind, upstream compiles all its schemas and CEL rules, and keeps them. The garbage
-// collector watches every kind, so each CRD would otherwise cost up to megabytes from the start.
+// lazyCRDs saves memory for CRDs that have no objects, by answering internal lists and watches with empty results.
+// Upstream compiles a CRD's schemas and CEL rules at the first request, and keeps them. The garbage collector watches
+// every kind, so every CRD would otherwise cost up to megabytes.
 type lazyCRDs struct {
 	etcd     clientv3.KV
 	crds     crdlisters.CustomResourceDefinitionLister
@@ -49,8 +49,8 @@ func (d *lazyCRDs) activatedChan(kind schema.GroupResource) chan struct{} {
 	return d.activated[kind]
 }
 
-// activate hands a kind over to upstream, which has just created its storage. It first waits a moment for the watch
-// cache, because a client that comes too early is told to retry after a second.
+// activate ends the empty responses for a kind, once upstream has created its storage. It first waits briefly for the
+// watch cache, because a cache that is not ready makes clients retry a second later.
 func (d *lazyCRDs) activate(kind schema.GroupResource, s storage.Interface) {
 	wait.PollUntilContextTimeout(context.Background(), time.Millisecond, time.Second, true,
 		func(context.Context) (bool, error) { return s.ReadinessCheck() == nil, nil }) // a timeout is harmless
@@ -105,14 +105,14 @@ func (d *lazyCRDs) wrapHandler(next http.Handler) http.Handler {
 	})
 }
 
-// unusedCRD returns the CRD of a request that can be answered with an empty result. It returns nil if upstream must
-// handle the request. deletecollection is included because the namespace controller sends it for every kind.
+// unusedCRD returns the requested CRD if the request can be answered with an empty result, and otherwise nil. This
+// applies to list and watch, and to deletecollection, which the namespace controller sends for every kind.
 func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiextensionsv1.CustomResourceDefinition {
 	if info == nil || (info.Verb != "list" && info.Verb != "watch" && info.Verb != "deletecollection") {
 		return nil
 	}
 
-	// Leave unknown kinds, kinds that are already active, and a wrong scope to upstream.
+	// Let upstream handle unknown kinds, activated kinds, and namespaced requests for cluster-scoped kinds.
 	kind := schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}
 	crd, err := d.crds.Get(kind.String())
 	if err != nil || !acceptsRequests(crd, info.APIVersion) || isClosed(d.activatedChan(kind)) {
@@ -122,8 +122,8 @@ func (d *lazyCRDs) unusedCRD(r *http.Request, info *request.RequestInfo) *apiext
 		return nil
 	}
 
-	// Answer only this process's own clients. A client that gives a resource version may know objects, so it must ask
-	// upstream.
+	// Answer only minato's own clients, and only if they give no specific resource version. A client that gives one may
+	// have seen objects of this kind before.
 	client, ok := request.UserFrom(r.Context())
 	if !ok || (client.GetName() != user.APIServerUser && client.GetName() != agentUser) {
 		return nil
@@ -158,7 +158,10 @@ func (d *lazyCRDs) serveEmptyWatch(
 	w http.ResponseWriter, r *http.Request, kind metav1.TypeMeta, activated <-chan struct{},
 ) {
 	// Send bookmarks, because a reflector treats a short watch without any event as a failure, and backs off.
-	bookmark := &metav1.PartialObjectMetadata{TypeMeta: kind, ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyResourceVersion}}
+	bookmark := &metav1.PartialObjectMetadata{
+		TypeMeta:   kind,
+		ObjectMeta: metav1.ObjectMeta{ResourceVersion: anyResourceVersion},
+	}
 	sendBookmark := func() {
 		if r.URL.Query().Get("allowWatchBookmarks") == "true" {
 			json.NewEncoder(w).Encode(metav1.WatchEvent{

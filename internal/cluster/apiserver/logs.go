@@ -9,19 +9,17 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// bridgeLogs sends upstream's klog output to log, all at debug level. Upstream's "info" reports every start and stop of
-// a loop, and its "error" is mostly about operations that succeed on the next try. Users find everything that they need
-// to know in the API. The setting applies to the whole process.
+// bridgeLogs sends the klog output of the whole process to log, at debug level. Upstream's messages are mostly noise:
+// loops that start and stop, and errors that succeed on retry. Problems that matter to users are visible in the API.
 func bridgeLogs(log *slog.Logger) {
 	klog.SetSlogLogger(slog.New(debugLevelHandler{log.Handler()}))
 }
 
-// errFatal is the error of an API that ended because upstream's code called klog.Fatal. The log has the reason.
+// errFatal means that the API stopped because upstream's code called klog.Fatal. The log has the reason.
 var errFatal = errors.New("a part of the Kubernetes API failed; `minato up --log-level debug` says which")
 
-// interceptFatal makes klog.Fatal end only the API instead of the whole process, because the process has more to clean
-// up. Upstream's hooks also call klog.Fatal if the API is stopped before they are done. The setting applies to the
-// whole process.
+// interceptFatal makes every klog.Fatal in the process stop the API instead of exiting, so that the process can clean
+// up. This also happens in a normal shutdown: upstream's post-start hooks call klog.Fatal if they are interrupted.
 func interceptFatal(end func(error)) {
 	klog.OsExit = func(int) {
 		end(errFatal)

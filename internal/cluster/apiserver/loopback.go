@@ -9,9 +9,9 @@ import (
 // errAPIStopped is returned to components of this process that call its API after the API has ended.
 var errAPIStopped = errors.New("the API of this process has ended")
 
-// loopbackDialer connects the components of this process to its API. Once the API has stopped, dialing fails at once.
-// Otherwise a component would reach the successor process, which listens on the same ports. That would deadlock,
-// because the successor waits for this process to exit.
+// loopbackDialer connects the components of this process to its API, and fails once that API has stopped. During
+// `minato up --replace`, they would otherwise reach the new process on the same ports. That would deadlock, because the
+// new process waits for this one to exit.
 type loopbackDialer struct {
 	ctx    context.Context // ends with the API
 	cancel context.CancelFunc
@@ -30,7 +30,7 @@ func (d *loopbackDialer) dial(ctx context.Context, network, addr string) (net.Co
 	defer context.AfterFunc(d.ctx, cancel)()
 
 	c, err := new(net.Dialer).DialContext(ctx, network, addr)
-	// If the API has stopped meanwhile, the connection may lead to a successor process.
+	// If the API stopped during the dial, the connection may lead to the process that replaces this one.
 	if d.ctx.Err() != nil {
 		if err == nil {
 			c.Close()

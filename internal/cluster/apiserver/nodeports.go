@@ -13,8 +13,8 @@ import (
 	portcontroller "k8s.io/kubernetes/pkg/registry/core/service/portallocator/controller"
 )
 
-// portRepairInterval is shorter than upstream's 3 minutes. A port is released three intervals after it was first seen
-// without a Service, which is still longer than any request can take. Tests shorten it.
+// portRepairInterval is how often leaked NodePorts are searched for; upstream uses 3 minutes. A leaked port is released
+// after three intervals, which must be longer than any request can take. Tests shorten it.
 var portRepairInterval = 30 * time.Second
 
 func (r PortRange) toUtilPortRange() utilnet.PortRange {
@@ -31,7 +31,7 @@ func (s *Server) repairNodePorts(ctx context.Context) {
 	context.AfterFunc(ctx, func() { close(stop) })
 	s.running.Go(func() {
 		select {
-		case <-time.After(interval): // reservePorts has just done the first round's work
+		case <-time.After(interval): // no repair is needed yet: reservePorts has just read all Services
 			repair.RunUntil(func() {}, stop)
 		case <-stop:
 		}
@@ -77,7 +77,8 @@ func (p *nodePortRegistry) CreateOrUpdate(repaired *api.RangeAllocation) error {
 	return nil
 }
 
-// nodePortServiceClient lists only the Services that can have NodePorts, and stops with the API.
+// nodePortServiceClient is the repair loop's Service client. It lists only the Services that can have NodePorts, and
+// cancels its requests when the API stops.
 type nodePortServiceClient struct {
 	corev1client.ServiceInterface
 	ctx context.Context

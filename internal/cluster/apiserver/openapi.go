@@ -24,14 +24,14 @@ import (
 
 const openAPIPath = "/openapi/v3"
 
-// openAPIServer serves OpenAPI v3. Its index lists a hash for each document, by which clients cache it. To get these
-// hashes, upstream builds all documents at the start and keeps them (about 25 MB). This server hashes the inputs of a
-// document instead, and builds the document only on request.
+// openAPIServer serves OpenAPI v3, and builds each document only on request. Upstream builds all documents at startup
+// and keeps them (about 25 MB), because the index needs a hash of each for client caches. This server hashes a
+// document's inputs instead.
 type openAPIServer struct {
-	builtinDocs map[string]openAPIDocument // documents of built-in groups, by path, such as apis/apps/v1
+	builtinDocs map[string]openAPIDocument // keyed by path, such as apis/apps/v1
 	crds        crdlisters.CustomResourceDefinitionLister
 
-	buildMu sync.Mutex // a document needs up to 50 MB while it is built, and every pod may request some
+	buildMu sync.Mutex // allows one build at a time, because each needs up to 50 MB
 }
 
 type openAPIDocument struct {
@@ -67,8 +67,8 @@ func (s *Server) installOpenAPI(server *genericapiserver.GenericAPIServer, cfg *
 	})
 }
 
-// hashRoutes returns a hash of everything that can differ between two builds of this program: the types, which depend
-// on the Kubernetes release, and our routes.
+// hashRoutes returns a hash of the inputs of a built-in OpenAPI document: the Kubernetes version, which determines the
+// types, and the routes.
 func hashRoutes(service *restful.WebService) string {
 	h := sha256.New()
 	fmt.Fprintln(h, kubeversion.Version)

@@ -25,16 +25,15 @@ import (
 	"minato/internal/cluster/apiserver/kubeversion"
 )
 
-// openAPIV2Handler serves OpenAPI v2, which is one document for all resources. kubectl reads it as protobuf whenever it
-// applies an existing custom resource, so that form is cached (about 2 MB). The JSON form is only for client
-// generators, and is not cached.
+// openAPIV2Handler serves OpenAPI v2, which is one document for all resources. It caches the protobuf form (about 2
+// MB), because kubectl reads that whenever it applies an existing custom resource. The JSON form is not cached.
 type openAPIV2Handler struct {
 	v3Server *openAPIServer
 	services []*restful.WebService
 	namer    *apiopenapi.DefinitionNamer
 	crds     crdlisters.CustomResourceDefinitionLister
 
-	mu         sync.Mutex // held while a document is built, so that clients do not build the same one
+	mu         sync.Mutex // held during a build, so that concurrent requests do not repeat it
 	cached     encodedDocument
 	cachedETag string
 }

@@ -19,13 +19,13 @@ import (
 // rbacPolicy contains the default permissions of users and components.
 type rbacPolicy rbacrest.PolicyData
 
-// bootstrapPolicy returns upstream's policy, extended by the permissions of nodes, of minato's agents, of readers of
-// metrics and of services/connect.
+// bootstrapPolicy returns upstream's default RBAC policy, plus the permissions for nodes, minato's agents, metrics and
+// services/connect.
 func bootstrapPolicy() rbacPolicy {
 	roles := append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...)
 	roles = append(roles, agentRole(), metricsReaderRole(), serviceConnectRole())
 
-	// Upstream authorizes nodes with its Node authorizer, which is not used here.
+	// Nodes need an RBAC binding, because minato does not run upstream's Node authorizer.
 	nodes := rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: user.NodesGroup}
 	agent := rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: agentUser}
 	bindings := append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...)
@@ -36,7 +36,7 @@ func bootstrapPolicy() rbacPolicy {
 	p := rbacPolicy{
 		ClusterRoles:        roles,
 		ClusterRoleBindings: bindings,
-		Roles:               maps.Clone(bootstrappolicy.NamespaceRoles()), // upstream's maps are shared
+		Roles:               maps.Clone(bootstrappolicy.NamespaceRoles()), // cloned, because upstream returns shared maps
 		RoleBindings:        maps.Clone(bootstrappolicy.NamespaceRoleBindings()),
 	}
 
@@ -70,7 +70,7 @@ func (p rbacPolicy) seedObjects() []seedObject {
 	return all
 }
 
-// fingerprint returns a hash of the policy, to detect a release with another policy.
+// fingerprint returns a hash of the policy, to detect that a new release has changed it.
 func (p rbacPolicy) fingerprint() string {
 	data, err := json.Marshal(p)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// WaitReady waits until /readyz succeeds and the system's Services exist. If ctx ends before, the error names what is
-// missing.
+// WaitReady waits until /readyz succeeds and the kubernetes and kube-dns Services exist. If ctx ends first, the error
+// names what is missing.
 func (s *Server) WaitReady(ctx context.Context) error {
 	var lastPending []string
 	for {
@@ -16,7 +16,7 @@ func (s *Server) WaitReady(ctx context.Context) error {
 		if len(pending) == 0 {
 			return nil
 		}
-		// Once ctx has ended, the check itself fails. Keep the previous result then, which names the real cause.
+		// Keep the last result from before ctx ended. Later results only report the cancellation.
 		if ctx.Err() == nil || lastPending == nil {
 			lastPending = pending
 		}

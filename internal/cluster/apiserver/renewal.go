@@ -81,9 +81,9 @@ func (c *servingCertificate) notify() {
 	}
 }
 
-// renewingTransport sends requests with the newest client certificate. The API checks the certificate of a connection
-// at every request, so new requests need new connections after a renewal. Unlike client-go's own rotation, it lets
-// running requests finish.
+// renewingTransport sends requests with the newest client certificate. After a renewal, it opens new connections,
+// because the API rejects requests on a connection whose certificate has expired. Unlike client-go's own rotation, it
+// lets running requests finish.
 type renewingTransport struct {
 	pki      *pki.Authority
 	certName string
@@ -99,8 +99,8 @@ func (t *renewingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.WrappedRoundTripper().RoundTrip(r)
 }
 
-// WrappedRoundTripper returns the transport for the newest certificate, and replaces it after a renewal. Upstream's
-// proxies also call it, to get the dialer and the TLS settings for exec and port-forward.
+// WrappedRoundTripper returns the transport for the newest certificate, and creates a new transport after a renewal.
+// Upstream's proxies also call this method, to get the dialer and the TLS settings for exec and port-forward.
 func (t *renewingTransport) WrappedRoundTripper() http.RoundTripper {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -128,7 +128,8 @@ func verifyingTLSConfig(roots *x509.CertPool, serverName string) *tls.Config {
 	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: serverName}
 }
 
-// kubeletConnections replaces upstream's transports to kubelets, which end all logs and exec sessions at a renewal.
+// kubeletConnections connects the API to kubelets. It replaces upstream's transports, which would cut all log streams
+// and exec sessions when the client certificate is renewed.
 type kubeletConnections struct {
 	kubeletclient.ConnectionInfoGetter
 	secure, insecure http.RoundTripper

@@ -52,8 +52,8 @@ type seedObject struct {
 // rbacFingerprintKey is the etcd key that holds the fingerprint of the stored RBAC policy.
 const rbacFingerprintKey = "/minato/policy"
 
-// storageClassCreatedKey exists if the default StorageClass was created once. If the user deletes that class, it must not be
-// created again: Kubernetes prefers the newest default class, so it would override the user's own.
+// storageClassCreatedKey is an etcd key that records that minato has created the default StorageClass. minato never
+// recreates that class after the user deletes it, because the newest default class wins over the user's own.
 const storageClassCreatedKey = "/minato/storage-class"
 
 // seeder writes the objects that a cluster starts with into the store.
@@ -63,15 +63,16 @@ type seeder struct {
 	serviceCIDRs []netip.Prefix
 }
 
-// seed writes the objects that do not exist yet. It writes them in one transaction, because creating some 190 objects
-// through the API would take most of a second. rbacOutdated reports whether the stored RBAC policy is that of another
+// seed writes the initial objects that are missing. It uses one etcd transaction, because creating about 190 objects
+// through the API would take most of a second. rbacOutdated reports whether the stored RBAC policy is from another
 // release.
 func (s seeder) seed(ctx context.Context) (rbacOutdated bool, err error) {
 	policy := bootstrapPolicy()
 	objects := append(s.initialObjects(), policy.seedObjects()...)
 	// Look everything up at once. Response 0 is the policy's fingerprint, 1 is the StorageClass marker, and the objects
 	// follow from index 2.
-	lookups := []clientv3.Op{clientv3.OpGet(rbacFingerprintKey), clientv3.OpGet(storageClassCreatedKey, clientv3.WithCountOnly())}
+	lookups := []clientv3.Op{clientv3.OpGet(rbacFingerprintKey),
+		clientv3.OpGet(storageClassCreatedKey, clientv3.WithCountOnly())}
 	for _, o := range objects {
 		lookups = append(lookups, clientv3.OpGet(o.key(), clientv3.WithCountOnly()))
 	}
@@ -168,8 +169,8 @@ func (o seedObject) encode(options generic.RESTOptionsGetter) ([]byte, error) {
 	return data, nil
 }
 
-// initialObjects returns the range of ClusterIPs and the objects that controllers would create a little later. They
-// exist from the start, so that the first kubectl command can use them.
+// initialObjects returns the default ServiceCIDR, and the objects that controllers would otherwise create shortly after
+// startup. Writing them in advance lets the first kubectl command use them.
 func (s seeder) initialObjects() []seedObject {
 	cidr := &networkingv1.ServiceCIDR{
 		ObjectMeta: metav1.ObjectMeta{

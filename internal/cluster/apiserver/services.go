@@ -21,8 +21,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Intervals between two checks of the system's Services: short until the Services exist, then as long as upstream's. A
-// deletion triggers a check at once.
+// The kubernetes and kube-dns Services are checked often until they exist, and then at upstream's interval. A deletion
+// triggers a check at once.
 const (
 	initialServiceCheckInterval = 20 * time.Millisecond
 	serviceCheckInterval        = 10 * time.Second
@@ -40,7 +40,7 @@ type systemServices struct {
 func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInformer) {
 	deleted := wake.New()
 	_, err := services.AddEventHandler(cache.ResourceEventHandlerFuncs{DeleteFunc: func(any) { deleted.Notify() }})
-	if err != nil { // only if the informer has stopped, and then ctx has ended
+	if err != nil { // the informer has stopped, so the API is shutting down
 		return
 	}
 
@@ -61,7 +61,7 @@ func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInfo
 			interval = serviceCheckInterval
 			close(s.created)
 		}
-		if err == nil { // readiness does not depend on the annotation, because a webhook may refuse the update
+		if err == nil { // after close(s.created), so that a webhook that refuses this update cannot block readiness
 			err = s.updateHostAnnotation(ctx, dns)
 		}
 		if err != nil && ctx.Err() == nil {
@@ -73,8 +73,8 @@ func (s *systemServices) run(ctx context.Context, services cache.SharedIndexInfo
 // ensure creates the Services that are missing, and returns kube-dns.
 func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.EndpointReconciler) (last *corev1.Service,
 	err error) {
-	// Wait until every IP family has addresses. If a Service gets an address of one family but none of the other,
-	// upstream does not release the first one; only its repair loop does, a minute later.
+	// Wait until the allocators of all IP families are ready. If a dual-stack Service gets only one of its two addresses,
+	// upstream leaks that address until the repair loop releases it a minute later.
 	if err := s.checkAllocators(); err != nil {
 		return nil, fmt.Errorf("wait for addresses of Services: %w", err)
 	}
@@ -97,7 +97,7 @@ func (s *systemServices) ensure(ctx context.Context, endpoints reconcilers.Endpo
 	return last, nil
 }
 
-// updateHostAnnotation keeps model.HostAddressesAnnotation up to date.
+// updateHostAnnotation publishes Config.MachineAddrs in an annotation of the kube-dns Service.
 func (s *systemServices) updateHostAnnotation(ctx context.Context, dns *corev1.Service) error {
 	addrs, _ := json.Marshal(s.cfg.MachineAddrs) // addresses always encode
 	// A missing annotation counts as an empty list, which encodes as "null".
@@ -138,7 +138,7 @@ func kubernetesService(cfg Config) *corev1.Service {
 	}
 }
 
-// dnsService has no selector: the nodes themselves answer at its address.
+// dnsService returns the kube-dns Service. It has no selector, because the nodes themselves answer DNS queries.
 func dnsService(cfg Config) *corev1.Service {
 	policy := corev1.IPFamilyPolicySingleStack
 	var addrs []string

@@ -21,7 +21,7 @@ import (
 	"minato/internal/cluster/apiserver/store"
 )
 
-// keyPrefix starts the keys of all objects in the store.
+// keyPrefix is the prefix of the etcd keys of all API objects.
 const keyPrefix = "/registry"
 
 // storageOptions configures how the objects of a scheme are stored.
@@ -68,9 +68,9 @@ func (o storageOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object
 	return rest, nil
 }
 
-// cachedResources have a watch cache, because they change often or many clients watch them. A cache for each of the
-// other forty would cost ten goroutines, memory, and time at every start. Upstream does not cache Events either: they
-// are written often and watched seldom.
+// cachedResources are the resources that get a watch cache, because they change often or many clients watch them. The
+// other 40 or so have none, because each cache costs ten goroutines, memory and startup time. Events are not cached, as
+// in upstream.
 var cachedResources = sets.New(
 	"configmaps", "customresourcedefinitions", "deployments", "endpoints", "endpointslices", "ingresses", "jobs",
 	"leases", "namespaces", "nodes", "persistentvolumeclaims", "pods", "replicasets", "secrets", "serviceaccounts",
@@ -86,8 +86,8 @@ type customResourceOptions struct {
 // GetRESTOptions implements generic.RESTOptionsGetter.
 func (o customResourceOptions) GetRESTOptions(gr schema.GroupResource, _ runtime.Object) (generic.RESTOptions, error) {
 	rest := restOptions(o.store, gr, storagebackend.NewDefaultConfig(keyPrefix, unstructured.UnstructuredJSONScheme))
-	// Upstream creates the storage at the first real request for a kind. From then on, lazyCRDs must stop answering for
-	// it.
+	// Upstream creates a kind's storage when it first serves a request for it. Use that moment to tell lazyCRDs to stop
+	// sending empty results for the kind.
 	rest.Decorator = func(cfg *storagebackend.ConfigForResource, prefix string, key func(runtime.Object) (string, error),
 		newObject, newList func() runtime.Object, attrs storage.AttrFunc, triggers storage.IndexerFuncs,
 		indexers *cache.Indexers) (storage.Interface, factory.DestroyFunc, error) {

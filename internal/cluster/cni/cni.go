@@ -29,7 +29,7 @@ import (
 // Version is the CNI version of configuration and results.
 const Version = "1.0.0"
 
-// These sandbox annotations name the pod's node and, with the value "true", mark a hostNetwork pod.
+// These sandbox annotations hold the name of the pod's node, and "true" for a hostNetwork pod.
 const (
 	AnnotationNode        = plugin.AnnotationNode
 	AnnotationHostNetwork = plugin.AnnotationHostNetwork

@@ -14,8 +14,8 @@ import (
 	"minato/internal/cluster/cni/plugin"
 )
 
-// embeddedPlugin contains the plugin if cmd/minato-cni was built into this directory before this package. A plain `go build`
-// embeds only a placeholder, and the running binary then acts as the plugin.
+// embeddedPlugin contains the minato-cni binary, if that was built into the bin directory first. After a plain
+// `go build`, it holds only a placeholder, and minato itself acts as the CNI plugin.
 //
 //go:embed bin
 var embeddedPlugin embed.FS

@@ -14,9 +14,9 @@ import (
 	"minato/internal/cluster/localpv"
 )
 
-// claimHintsByReason tells the user how to fix a pending PersistentVolumeClaim, keyed by the reason of upstream's Event. A
-// hint applies only if the Event's message contains the string in its about field.
-var claimHintsByReason = map[string]struct{ about, text string }{
+// claimHintsByReason holds advice on how to fix a pending PersistentVolumeClaim, keyed by the reason of the claim's
+// Event. The text is appended only if the Event's message contains ifMessageHas.
+var claimHintsByReason = map[string]struct{ ifMessageHas, text string }{
 	events.WaitForFirstConsumer: {"", "create a pod that uses this claim"},
 	events.FailedBinding: {"no storage class is set",
 		"create a PersistentVolume of this size, or leave storageClassName out of the claim"},
@@ -27,8 +27,8 @@ var claimHintsByReason = map[string]struct{ about, text string }{
 		"StorageClass with the provisioner " + localpv.Provisioner},
 }
 
-// claimHintClient is the client for upstream's volume binder. It appends a hint to the Events that say why a claim is
-// pending.
+// claimHintClient is the client for upstream's volume binder. It appends a hint for the user to the Events that say why
+// a PersistentVolumeClaim is pending.
 type claimHintClient struct{ kubernetes.Interface }
 
 func (c claimHintClient) CoreV1() clientcorev1.CoreV1Interface {
@@ -43,8 +43,8 @@ func (c claimHintCoreV1Client) Events(namespace string) clientcorev1.EventInterf
 
 type claimHintEventClient struct{ clientcorev1.EventInterface }
 
-// CreateWithEventNamespace creates the Event with the hint. It returns the Event with its original message, which the
-// recorder needs to recognize repetitions.
+// CreateWithEventNamespace creates the Event with the hint appended. It returns the Event without the hint, so that the
+// event recorder still recognizes repeated Events.
 func (e claimHintEventClient) CreateWithEventNamespace(event *corev1.Event) (*corev1.Event, error) {
 	hinted := event.DeepCopy()
 	hinted.Message = messageWithHint(event)
@@ -77,7 +77,7 @@ func (e claimHintEventClient) PatchWithEventNamespace(event *corev1.Event, patch
 
 func messageWithHint(event *corev1.Event) string {
 	hint, ok := claimHintsByReason[event.Reason]
-	if !ok || !strings.Contains(event.Message, hint.about) {
+	if !ok || !strings.Contains(event.Message, hint.ifMessageHas) {
 		return event.Message
 	}
 	return strings.TrimSuffix(event.Message, ".") + "; " + hint.text

@@ -43,11 +43,11 @@ type Config struct {
 	TokenGenerator serviceaccount.TokenGenerator
 	// NodeMonitorPeriod is the interval between two checks of the Nodes' heartbeats; zero means 1 s.
 	NodeMonitorPeriod time.Duration
-	// NodeMonitorGracePeriod is the age of the last heartbeat at which a Node becomes not ready; zero means 8 s. Nodes
-	// must renew their Lease several times within this period.
+	// NodeMonitorGracePeriod is how long a Node may miss heartbeats before it becomes NotReady; zero means 8 s. Nodes must
+	// renew their Lease several times within this period.
 	NodeMonitorGracePeriod time.Duration
-	// IsNodeAlive is optional, and is called for a Node whose Lease is overdue. True counts as a renewal: it means that
-	// the Node's kubelet runs in this process, which is merely slow or was suspended.
+	// IsNodeAlive is optional. It reports whether a Node's kubelet still runs in this process. If so, an overdue Lease
+	// counts as renewed, because the process was only slow or suspended.
 	IsNodeAlive func(name string) bool
 }
 
@@ -162,8 +162,8 @@ func (b *builder) add(name string, err error, run func(ctx context.Context)) {
 	b.controllers = append(b.controllers, controller{name, run})
 }
 
-// addWhenNeeded registers a controller that starts lazily. needs maps informers to predicates, and run is called once
-// any informer sees an object that its predicate accepts.
+// addWhenNeeded registers a controller that starts only when a matching object exists. triggers lists the informers to
+// watch, each with a function that says which objects match.
 func (b *builder) addWhenNeeded(name string, triggers map[cache.SharedIndexInformer]func(any) bool,
 	run func(ctx context.Context)) {
 	needed := make(chan struct{})
@@ -187,12 +187,12 @@ func (b *builder) addWhenNeeded(name string, triggers map[cache.SharedIndexInfor
 	})
 }
 
-// buildWhenNeeded is like addWhenNeeded, but also defers constructing the controllers, for constructors that have a
-// cost such as event handlers. build must add the controllers to the builder that it receives.
+// buildWhenNeeded is like addWhenNeeded, but also delays constructing the controllers. Use it if the constructors are
+// costly, as when they add event handlers. build must add the controllers to the builder that it receives.
 func (b *builder) buildWhenNeeded(name string, triggers map[cache.SharedIndexInformer]func(any) bool,
 	build func(*builder, context.Context)) {
 	b.addWhenNeeded(name, triggers, func(ctx context.Context) {
-		// The child shares the clients and informers, but has its own gate and its own list of controllers.
+		// Use a copy of the builder that shares the clients and informers, but starts with no controllers or handlers.
 		child := *b
 		child.informers.gate = &handlerGate{}
 		child.controllers = nil

@@ -25,9 +25,9 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// deferringFactory is an informer factory that registers no event handlers until its gate is opened. Upstream's
-// constructors expect informers that are not running yet: many add their handlers first, and only then set the fields
-// that the handlers use. With informers that are already running, a handler would sometimes panic.
+// deferringFactory is an informer factory that delays adding event handlers until all controllers are constructed. Many
+// upstream constructors add their handlers before they set the fields that the handlers use. Here the informers are
+// already running, so a handler could fire too early and panic.
 type deferringFactory struct {
 	informers.SharedInformerFactory
 	gate *handlerGate
@@ -70,7 +70,7 @@ func (g *handlerGate) open() error {
 	return errors.Join(errs...)
 }
 
-// deferredRegistration is the registration handle of an event handler that may still be waiting for the gate.
+// deferredRegistration is the handle of an event handler whose registration may be delayed until handlerGate.open.
 type deferredRegistration struct {
 	gate       *handlerGate
 	register   func() (cache.ResourceEventHandlerRegistration, error)
@@ -83,7 +83,7 @@ func (r *deferredRegistration) HasSynced() bool {
 	return r.registered != nil && r.registered.HasSynced()
 }
 
-// HasSyncedChecker must not be called before open. Constructors do not call it, only running controllers do.
+// HasSyncedChecker must not be called before handlerGate.open. That is safe, because only running controllers call it.
 func (r *deferredRegistration) HasSyncedChecker() cache.DoneChecker {
 	r.gate.mu.Lock()
 	defer r.gate.mu.Unlock()
@@ -114,7 +114,7 @@ func (i deferringInformer) AddEventHandlerWithOptions(h cache.ResourceEventHandl
 	})
 }
 
-// InformerFor wraps each informer in a deferringInformer. The API group methods below get their informers from it.
+// InformerFor wraps each informer in a deferringInformer. Apps, Core and the other group methods below call it.
 func (f deferringFactory) InformerFor(
 	o runtime.Object, newInformer internalinterfaces.NewInformerFunc,
 ) cache.SharedIndexInformer {

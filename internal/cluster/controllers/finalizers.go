@@ -56,10 +56,10 @@ func (b *builder) addFinalizerController() {
 
 // finalizerPatch returns the patch that a Service still needs, or "" if it needs none.
 func finalizerPatch(s *corev1.Service) string {
-	// Upstream leaves Services with a loadBalancerClass to the controller of that class.
 	wants := s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.DeletionTimestamp == nil
 	has := slices.Contains(s.Finalizers, loadBalancerFinalizer)
 	switch {
+	// As in upstream, a Service with a loadBalancerClass is left to the controller of that class.
 	case wants && !has && s.Spec.LoadBalancerClass == nil:
 		return addFinalizerPatch
 	case !wants && has:

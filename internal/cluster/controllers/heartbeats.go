@@ -10,9 +10,9 @@ import (
 	listers "k8s.io/client-go/listers/coordination/v1"
 )
 
-// monotonicLeaseInformer gives the node lifecycle controller Leases whose renewal times never decrease. The controller
-// counts a renewal only if its time is later than all earlier ones, so setting the clock back would make every Node
-// unreachable. The controller only compares these times, so they can be synthetic.
+// monotonicLeaseInformer protects the node lifecycle controller from a clock that is set back. The controller ignores a
+// Lease renewal whose time is not later than the previous one, so all Nodes would become unreachable. This informer
+// replaces the renewal times with a counter, which works because the controller only compares them.
 type monotonicLeaseInformer struct {
 	informers.LeaseInformer
 	renewals *renewalCounter
@@ -36,11 +36,11 @@ type monotonicLeaseGetter struct {
 	renewals *renewalCounter
 }
 
-// Get returns the Lease with a synthetic renewal time that is derived from the number of renewals.
+// Get returns a Node's Lease, with RenewTime replaced by the number of renewals so far.
 func (g monotonicLeaseGetter) Get(name string) (*coordinationv1.Lease, error) {
 	var synthetic coordinationv1.Lease
 	lease, err := g.LeaseNamespaceLister.Get(name)
-	if err == nil { // continue without a Lease too, because its Node may be known to be alive
+	if err == nil { // without a Lease, isNodeAlive can still count as a renewal
 		synthetic = *lease
 	}
 

@@ -34,9 +34,9 @@ func (b *builder) addStorageMigrationControllers(graph *garbagecollector.GraphBu
 	})
 }
 
-// newestVersionClient sets the resource version of each list to that of its newest object. This speeds up migrations,
-// which wait until an informer has seen the list's version. The real version of a list reaches the informer only with
-// the next bookmark, a minute or two later.
+// newestVersionClient makes storage migrations start sooner. A migration lists its objects, and waits until an informer
+// has reached the list's resource version. That can take a minute or two, until the next watch bookmark. So this client
+// reports the version of the list's newest object instead.
 type newestVersionClient struct{ metadata.Interface }
 
 func (n newestVersionClient) Resource(kind schema.GroupVersionResource) metadata.Getter {
@@ -55,7 +55,7 @@ func (n newestVersionGetter) List(
 		return nil, err
 	}
 
-	list.ResourceVersion = "1" // stays if the list is empty
+	list.ResourceVersion = "1" // the result for an empty list
 	for _, o := range list.Items {
 		order, err := resourceversion.CompareResourceVersion(o.ResourceVersion, list.ResourceVersion)
 		if err != nil {

@@ -28,7 +28,7 @@ func (b *builder) addNodeControllers(ctx context.Context) {
 		},
 	}
 
-	// The startup grace period equals the normal one, because the kubelet of a new Node runs in this process.
+	// New Nodes get no extra startup grace period, because their kubelets run in this process.
 	lifecycle, err := nodelifecycle.NewNodeLifecycleController(ctx, leases, core.Pods(),
 		core.Nodes(), b.informers.Apps().V1().DaemonSets(), b.client,
 		b.cfg.NodeMonitorPeriod, b.cfg.NodeMonitorGracePeriod, b.cfg.NodeMonitorGracePeriod,

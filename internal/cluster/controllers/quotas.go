@@ -13,13 +13,13 @@ import (
 const (
 	// quotaRecountPeriod is how often all objects under quota are counted again, as in upstream.
 	quotaRecountPeriod = 5 * time.Minute
-	// quotaResyncPeriod is how often the informers send all objects to the controller again. The controller needs only
-	// changes.
+	// quotaResyncPeriod is how often the informers send all objects to the quota controller again. It is long, because the
+	// controller needs only changes.
 	quotaResyncPeriod = 12 * time.Hour
 )
 
 // addQuotaControllerWhenNeeded adds the ResourceQuota controller once the first quota exists. Most clusters have none,
-// and the controller handles the events of every kind that can be under quota.
+// and the controller is costly, because it watches every kind that a quota can limit.
 func (b *builder) addQuotaControllerWhenNeeded() {
 	needs := map[cache.SharedIndexInformer]func(any) bool{b.informers.Core().V1().ResourceQuotas().Informer(): anyObject}
 	b.buildWhenNeeded("resource quotas", needs, (*builder).addQuotaController)

@@ -49,7 +49,7 @@ func WatchGatewayClassCRD(ctx context.Context, crds cache.SharedInformer, api re
 
 	_, err := crds.AddEventHandler(cache.ResourceEventHandlerDetailedFuncs{
 		AddFunc: func(obj any, isInInitialList bool) {
-			// Installer.Seed has created the class for a CRD that existed at the start.
+			// Skip a CRD that existed at startup: Installer.Seed has already created the class in that case.
 			if !isInInitialList {
 				create(obj)
 			}

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// installedAnnotation marks a CRD that minato has written. Its value is the generation that the CRD had then.
+	// installedAnnotation marks a CRD that minato has installed. It holds the metadata.generation that minato wrote, so
+	// that later changes can be detected.
 	installedAnnotation = "minato.io/installed-generation"
 	fieldManager        = "minato"
 )
@@ -98,7 +99,7 @@ func (d *rawCRD) isOlderThan(release string) bool {
 	return err == nil && have.LessThan(want)
 }
 
-// canReplace reports whether d defines every version in which objects of old are stored, so that they stay readable.
+// canReplace reports whether d defines all stored versions of the old CRD, so that existing objects stay readable.
 func (d *rawCRD) canReplace(old *rawCRD) bool {
 	return !slices.ContainsFunc(old.Status.StoredVersions,
 		func(v string) bool { return !slices.Contains(d.Spec.versions, v) })
@@ -124,8 +125,8 @@ func (d *rawCRD) markEstablished(old *rawCRD) {
 	}
 
 	metav1.SetMetaDataAnnotation(&d.ObjectMeta, installedAnnotation, strconv.FormatInt(d.Generation, 10))
-	// Let minato own only its annotation, so that a user's server-side apply has no conflicts. Without any entry, the API
-	// server would assign all fields to a manager named before-first-apply.
+	// Make minato the field manager of its annotation only, so that a user's server-side apply has no conflicts. With no
+	// managedFields at all, the API server would give all fields to a manager named before-first-apply.
 	d.ManagedFields = []metav1.ManagedFieldsEntry{{
 		Manager:    fieldManager,
 		Operation:  metav1.ManagedFieldsOperationUpdate,

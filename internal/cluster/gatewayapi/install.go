@@ -83,8 +83,8 @@ func (i Installer) install(s *store) error {
 	return s.queuePut(s.classKey(), class)
 }
 
-// installCRDs adds the missing CRDs, and updates the ones that minato manages. If the user manages any of the CRDs, it
-// adds none, because the user's next bundle could conflict with them.
+// installCRDs adds the missing CRDs, and updates the ones that minato installed. If the user has installed or changed
+// any Gateway API CRD, it adds none, because they could conflict with the user's next update.
 func (i Installer) installCRDs(s *store) error {
 	wanted, err := unpackCRDs(i.Bundle)
 	if err != nil {
@@ -95,11 +95,13 @@ func (i Installer) installCRDs(s *store) error {
 	for _, crd := range wanted {
 		old := s.crds[crd.Spec.names.Plural]
 		switch {
-		case old == nil && !allManaged:
+		case old == nil:
+			if !allManaged {
+				continue
+			}
+		case !old.isManaged(): // the user has installed or changed this CRD
 			continue
-		case old == nil: // install the missing CRD
-		// the user's, or up to date
-		case !old.isManaged() || !old.isOlderThan(crd.Annotations[consts.BundleVersionAnnotation]):
+		case !old.isOlderThan(crd.Annotations[consts.BundleVersionAnnotation]): // already up to date
 			continue
 		case !crd.canReplace(old):
 			i.Notify(fmt.Sprintf("the CRD %s is not updated, because the new one lacks a version in its "+
@@ -116,7 +118,8 @@ func (i Installer) installCRDs(s *store) error {
 	return nil
 }
 
-// uninstall queues the deletion of minato's CRDs and its GatewayClass, unless other objects would be lost with them.
+// uninstall queues the deletion of minato's CRDs and its GatewayClass. It deletes nothing if a user has objects of
+// these kinds.
 func (i Installer) uninstall(ctx context.Context, s *store) error {
 	var deletes []clientv3.Op
 	for plural, crd := range s.crds {
@@ -128,7 +131,7 @@ func (i Installer) uninstall(ctx context.Context, s *store) error {
 		if err != nil {
 			return err
 		}
-		// minato's own unchanged GatewayClass does not count as a use, and is deleted too.
+		// Do not let minato's own GatewayClass block the removal, unless the user has changed it. Delete it too.
 		if plural == gatewayClassPlural && s.class != nil && s.class.Spec == defaultClass("").Spec {
 			objects.Count--
 			deletes = append(deletes, clientv3.OpDelete(s.classKey()))

@@ -12,9 +12,9 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 )
 
-// Merge adds the cluster of source, a kubeconfig with one context, to the file. The cluster, its user and its context
-// get the given name, and the context becomes the current one. If the file already has a context of this name, its
-// namespace is kept. A new file and new directories are owned by uid and gid.
+// Merge copies the cluster, user and context from the kubeconfig source into file, under the given name, and makes that
+// context the current one. If file already has a context of this name, its namespace is kept. A new file and new
+// directories are owned by uid and gid.
 func Merge(file, name string, source []byte, uid, gid int) error {
 	sourceConfig, err := clientcmd.Load(source)
 	if err != nil {

@@ -31,8 +31,8 @@ const maxFileNameLength = 255
 
 // VolumePath returns the directory of a volume. ok is false for volumes that Plugin has not created.
 //
-// Users can write PersistentVolumes too, so only the last element of the object's path is used, and only if it starts
-// with the object's name. This way no volume can get another volume's directory, or one outside d.
+// The path in a PersistentVolume is not trusted, because users can write it. Only its last element is used, and that
+// must start with the volume's name. So a volume cannot point to another volume's directory, or outside d.
 func (d Dir) VolumePath(pv *v1.PersistentVolume) (path string, ok bool) {
 	if pv.Annotations[storagehelpers.AnnDynamicallyProvisioned] != Provisioner || pv.Spec.Local == nil {
 		return "", false
@@ -51,8 +51,8 @@ func ClaimNames(dirNames []string) (claims []string) {
 	return claims
 }
 
-// Plugin creates, deletes and expands volumes. The embedded interface is nil; it only supplies the methods that a
-// kubelet would call.
+// Plugin creates, deletes and expands volumes. The embedded VolumePlugin is nil: it stands in for the methods that only
+// a kubelet would call.
 type Plugin struct {
 	volume.VolumePlugin
 	Dir Dir
@@ -178,15 +178,15 @@ func nodeAffinity(node *v1.Node, modes []v1.PersistentVolumeAccessMode) *v1.Volu
 	return &v1.VolumeNodeAffinity{Required: &v1.NodeSelector{NodeSelectorTerms: []v1.NodeSelectorTerm{term}}}
 }
 
-// deleter deletes the directory of a volume. The embedded interface is nil; it only supplies the methods that a kubelet
-// would call.
+// deleter deletes the directory of a volume. The embedded Volume is nil: it stands in for the methods that only a
+// kubelet would call.
 type deleter struct {
 	volume.Volume
 	path string
 }
 
-// Delete removes the directory. It first unmounts any file system that a privileged pod has mounted there, so that its
-// files are kept.
+// Delete removes the volume's directory. It first unmounts anything that a privileged pod has mounted inside it, so
+// that the files of those mounts are not deleted.
 func (d deleter) Delete() error {
 	if err := mounts.UnmountBelow(d.path); err != nil {
 		return err

@@ -31,7 +31,7 @@ func Connect(kubeconfig string) (API, error) {
 	if err != nil {
 		return API{}, fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	cfg.QPS = -1 // a drain polls every pod
+	cfg.QPS = -1 // no rate limit, because a drain polls every pod
 	client, err := kubernetes.NewForConfig(cfg)
 	return API{client}, err
 }
@@ -66,9 +66,9 @@ func (a API) ValidateNewNode(ctx context.Context, node string, addrs []netip.Add
 // DrainOptions configures Drain.
 type DrainOptions struct {
 	Node            string
-	RemainingNodes  []string // the nodes that stay
-	Force           bool     // delete pods whose data or definition is lost with them
-	NodeUnreachable bool     // don't wait for the kubelet to confirm that pods have terminated
+	RemainingNodes  []string
+	Force           bool // also delete static pods, pods without a controller, and pods with emptyDir volumes
+	NodeUnreachable bool // don't wait for the kubelet to confirm that pods have terminated
 	Timeout         time.Duration
 	Out             io.Writer // must be safe for concurrent use
 }
@@ -112,11 +112,11 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 		return fmt.Errorf("cordon node %s: %w", opts.Node, err)
 	}
 
-	pods, err := a.podsToEvict(helper, opts) // again, because the scheduler may have added some
+	pods, err := a.podsToEvict(helper, opts) // list again: pods may have been scheduled before the cordon
 	// An unreachable kubelet never confirms a deletion, so stop waiting for each pod soon after evicting it.
 	if opts.NodeUnreachable {
 		helper.SkipWaitForDeleteTimeoutSeconds = 1
-		helper.GracePeriodSeconds = 1 // the wait counts from the end of the grace period
+		helper.GracePeriodSeconds = 1 // the timeout above starts only after the grace period
 	}
 	if err == nil {
 		err = helper.DeleteOrEvictPods(pods)
@@ -132,8 +132,7 @@ func (a API) Drain(ctx context.Context, opts DrainOptions) error {
 }
 
 // podsToEvict returns the pods to evict from the node. Without opts.Force, it fails if a pod or its data would be lost.
-// The drain library's own errors name kubectl flags, so this function finds such pods by comparing the library's
-// results with and without each option.
+// It writes its own error for that, because the drain library's errors refer to kubectl's flags.
 func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, error) {
 	type allow struct{ unmanaged, emptyDir bool }
 	evictable := func(allowed allow) ([]v1.Pod, error) {
@@ -141,7 +140,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 		trial.Force = allowed.unmanaged
 		trial.DeleteEmptyDirData = allowed.emptyDir
 		list, errs := trial.GetPodsForDeletion(opts.Node)
-		// Unless everything is allowed, errs is expected: it names the pods that were left out.
+		// errs also names the pods that the options exclude. So it is a real failure only if the options exclude none.
 		if list == nil || (allowed.unmanaged && allowed.emptyDir && len(errs) > 0) {
 			return nil, fmt.Errorf("list the pods: %w", errors.Join(errs...))
 		}
@@ -153,7 +152,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 		return pods, err
 	}
 
-	// Each list leaves out one kind of pod, so a pod that is missing from a list is of that kind.
+	// Ask the library twice more, forbidding one kind of loss each time. The pods that drop out would suffer that loss.
 	withController, controlledErr := evictable(allow{emptyDir: true})
 	withoutEmptyDir, statelessErr := evictable(allow{unmanaged: true})
 	onNode, listErr := a.listPodsOnNode(helper.Ctx, opts.Node)
@@ -162,7 +161,7 @@ func (a API) podsToEvict(helper *drain.Helper, opts DrainOptions) ([]v1.Pod, err
 	}
 
 	var lost []string
-	var checked []v1.Pod // the pods in both lists; others have come or gone in between
+	var checked []v1.Pod // omits pods that were created or deleted between the list calls
 	for _, p := range onNode {
 		isIn := func(list []v1.Pod) bool {
 			return slices.ContainsFunc(list, func(other v1.Pod) bool { return other.UID == p.UID })
@@ -237,11 +236,11 @@ func (a API) listPodsOnNode(ctx context.Context, node string) ([]v1.Pod, error) 
 	return list.Items, nil
 }
 
-// DeleteNode deletes the Node, the Lease and the pods of a node whose kubelet and containers have stopped. The
-// controllers would delete its pods only after a minute.
+// DeleteNode deletes the Node, its Lease and its pods. The node's kubelet and containers must have stopped. It deletes
+// the pods itself, because the controllers would take a minute to do so.
 func (a API) DeleteNode(ctx context.Context, node string) error {
 	immediately := *metav1.NewDeleteOptions(0)
-	errs := []error{ // the Node first, so that no DaemonSet replaces its pod
+	errs := []error{ // delete the Node first, so that DaemonSets do not recreate their pods on it
 		a.Client.CoreV1().Nodes().Delete(ctx, node, immediately),
 		a.Client.CoordinationV1().Leases(v1.NamespaceNodeLease).Delete(ctx, node, immediately),
 	}

@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/client-go/informers/core/v1"
 )
 
-// activePodsFactory wraps the shared informer factory so that its pod informer omits terminated pods. Upstream's
-// scheduler subtracts the requests of every pod that it sees from the resources of the Node.
+// activePodsFactory is an informer factory whose pod informer omits terminated pods. Upstream's scheduler would
+// otherwise count their resource requests against their Nodes.
 type activePodsFactory struct {
 	informers.SharedInformerFactory
 	pods informers.SharedInformerFactory // used only for pods

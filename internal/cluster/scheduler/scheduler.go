@@ -54,8 +54,8 @@ func Run(ctx context.Context, cfg Config) error {
 		return fmt.Errorf("make the scheduler: %w", err)
 	}
 
-	// The API reads the RBAC roles through the shared informers. Until they have synced, it would refuse the scheduler's
-	// requests.
+	// Start the shared informers first. The API server reads RBAC roles through them, and would refuse the scheduler's
+	// requests until they have synced.
 	factory.Start(ctx.Done())
 	factory.WaitForCacheSync(ctx.Done())
 

@@ -55,6 +55,8 @@ func NewAPIGroup(scheme *runtime.Scheme, source Source) *genericapiserver.APIGro
 		serializer.NewCodecFactory(scheme))
 	// Offer only v1beta1. With v1, kubectl would ignore a metrics-server that replaces this version.
 	info.PrioritizedVersions = []schema.GroupVersion{v1beta1.SchemeGroupVersion}
+	// Serve only v1beta1. If v1 were served too, kubectl would prefer it, and ignore a metrics-server that the user has
+	// installed for v1beta1.
 	info.VersionedResourcesStorageMap[v1beta1.SchemeGroupVersion.Version] = map[string]rest.Storage{
 		"nodes": storage{
 			TableConvertor: rest.NewDefaultTableConvertor(metrics.Resource("nodes")),
@@ -210,7 +212,7 @@ func toResourceList(cpu *stats.CPUStats, memory *stats.MemoryStats) (use v1.Reso
 	}, cpu.Time, true
 }
 
-// metricsMeta returns the metadata of the metrics of an object.
+// metricsMeta returns the metadata for the NodeMetrics or PodMetrics of a node or pod.
 func metricsMeta(of metav1.ObjectMeta) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: of.Namespace, Name: of.Name, Labels: of.Labels, CreationTimestamp: metav1.Now()}
 }

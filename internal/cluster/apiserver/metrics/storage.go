@@ -19,7 +19,7 @@ type storage struct {
 	rest.TableConvertor
 	resource, kind         string
 	namespaced             bool
-	emptyObject, emptyList runtime.Object // empty objects of the types
+	emptyObject, emptyList runtime.Object
 	listMetrics            func(context.Context, labels.Selector, fields.Selector) ([]runtime.Object, error)
 }
 

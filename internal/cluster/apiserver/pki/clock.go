@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// earliestValidTime is older than this program, so a clock that shows an earlier time is wrong.
+// earliestValidTime is a date before this program was written. A clock that shows an earlier time must be wrong.
 var earliestValidTime = time.Date(2025, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// notAfter returns the expiry of a new certificate. It never counts from before earliestValidTime: with a clock at
-// 1970, a CA would expire as soon as the clock is corrected.
+// notAfter returns the expiry of a new certificate. If the clock is before earliestValidTime, the lifetime counts from
+// that date instead. Otherwise a CA created in "1970" would expire as soon as the clock is corrected.
 func (a *Authority) notAfter(lifetime time.Duration) time.Time {
 	if now := a.now(); now.After(earliestValidTime) {
 		return now.Add(lifetime)
@@ -17,10 +17,10 @@ func (a *Authority) notAfter(lifetime time.Duration) time.Time {
 	return earliestValidTime.Add(lifetime)
 }
 
-// backdate signs the authority's certificate again with an earlier start, if it is not yet valid. Key, subject and
-// expiry stay, so clients that trust the old certificate accept everything that the new one signs.
+// backdate re-signs the CA certificate with an earlier NotBefore if it is not valid yet. The key, subject and expiry do
+// not change, so clients can keep using the old CA certificate.
 func (a *Authority) backdate() error {
-	// Do nothing if the certificate has already started. Also leave a CA alone that is not self-signed.
+	// Do nothing if the certificate's validity has begun, or if it is not self-signed.
 	if !a.now().Before(a.cert.NotBefore) || a.cert.CheckSignatureFrom(a.cert) != nil {
 		return nil
 	}
@@ -30,7 +30,7 @@ func (a *Authority) backdate() error {
 		return fmt.Errorf("the clock is before the start of the certificate authority; set the clock (%w)", err)
 	}
 
-	// The old start time was once the present, so clockWarning warns until the clock has reached it.
+	// The clock has shown the old NotBefore once, so it is probably wrong now. Warn until it reaches that time again.
 	a.minValidTime = a.cert.NotBefore
 	a.certPEM = p.CertPEM
 	a.Backdated = true

@@ -39,7 +39,7 @@ const (
 type Authority struct {
 	Lifetime  time.Duration // the lifetime of new certificates; set it before the first is issued
 	Created   bool          // Open found no CA, and created this one
-	Backdated bool          // Open moved the CA's start back, because the clock was before it
+	Backdated bool          // Open re-signed the CA, because the clock was before its NotBefore
 
 	writeMu      sync.Mutex
 	issued       sync.Map // issuedCert by name
@@ -51,7 +51,7 @@ type Authority struct {
 	key          crypto.Signer
 }
 
-// KeyPair is a certificate with its key, in memory and together in one PEM file.
+// KeyPair is a certificate and its private key. File is the PEM file that contains both.
 type KeyPair struct {
 	CertPEM, KeyPEM []byte
 	File            string
@@ -173,7 +173,7 @@ func (a *Authority) ensureCert(name string, t *x509.Certificate) (KeyPair, error
 	return p, err
 }
 
-// readOrIssue returns the stored pair if it still matches t, and otherwise issues a new one.
+// readOrIssue returns the stored key pair if it still matches the template, and otherwise issues a new one.
 func (a *Authority) readOrIssue(name string, template *x509.Certificate) (KeyPair, error) {
 	p, old, _, err := a.readPair(name)
 	if err == nil && a.isReusable(old, template) {
@@ -181,7 +181,7 @@ func (a *Authority) readOrIssue(name string, template *x509.Certificate) (KeyPai
 	}
 
 	template.NotAfter = a.notAfter(a.Lifetime)
-	// If the clock is before the old certificate's start, it is wrong. Keep the old expiry, so that the new certificate
+	// If the old certificate is not valid yet, the clock must be behind. Keep the old expiry, so that the new certificate
 	// is still valid after the clock is corrected.
 	if err == nil && a.now().Before(old.NotBefore) && old.NotAfter.After(template.NotAfter) {
 		template.NotAfter = old.NotAfter
@@ -207,8 +207,8 @@ func (a *Authority) isReusable(old, want *x509.Certificate) bool {
 		slices.EqualFunc(old.IPAddresses, want.IPAddresses, net.IP.Equal)
 }
 
-// issue signs a certificate for key, and stores both under name. It sets the template's serial number and start. A CA
-// certificate is self-signed.
+// issue signs a certificate for key, and stores both under name. It overwrites the template's SerialNumber and
+// NotBefore. A CA certificate is self-signed.
 func (a *Authority) issue(name string, template *x509.Certificate, key crypto.Signer) (KeyPair, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
@@ -216,7 +216,7 @@ func (a *Authority) issue(name string, template *x509.Certificate, key crypto.Si
 	}
 
 	template.SerialNumber = serial
-	template.NotBefore = time.Unix(0, 0) // valid even on a board without a clock battery, which boots in the past
+	template.NotBefore = time.Unix(0, 0) // valid even on a machine whose clock resets at every boot
 	parent := a.cert
 	signer := a.key
 	if template.IsCA {

@@ -15,15 +15,15 @@ type issuedCert struct {
 	tls      *tls.Certificate
 }
 
-// CurrentCert returns the newest certificate of a name that was passed to ServerCert or ClientCert. The pointer changes
-// with every renewal.
+// CurrentCert returns the newest certificate for a name that was passed to ServerCert or ClientCert before. Callers can
+// compare the returned pointer to detect a renewal.
 func (a *Authority) CurrentCert(name string) (KeyPair, *tls.Certificate) {
 	v, _ := a.issued.Load(name)
 	return v.(issuedCert).pair, v.(issuedCert).tls
 }
 
-// Renew reissues the certificates that are not yet valid, or in the second half of their lifetime. It uses the wall
-// clock, which may have jumped, and is cheap if nothing is due.
+// Renew reissues the certificates that are not valid yet, or are past half of their lifetime. It is cheap if none is
+// due, so it can be polled to notice jumps of the clock.
 func (a *Authority) Renew() (renewed bool, err error) {
 	if err := a.checkValidity(); err != nil {
 		return false, err
@@ -42,8 +42,8 @@ func (a *Authority) needsRenewal(c *x509.Certificate) bool {
 	return a.now().Before(c.NotBefore) || c.NotAfter.Sub(a.now()) < a.Lifetime/2
 }
 
-// Check returns an error if the authority or one of its certificates is unusable now, and a warning during the last
-// year of the authority or while the clock is in the past.
+// Check returns an error if the CA or one of its certificates is not valid now. It returns a warning if the CA expires
+// within a year, or if the clock is in the past.
 func (a *Authority) Check() (warning string, err error) {
 	if err := a.checkValidity(); err != nil {
 		return "", err

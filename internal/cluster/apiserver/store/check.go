@@ -19,10 +19,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// checkLog inspects etcd's write-ahead log before etcd starts, because etcd truncates a log that seems to end in an
-// unfinished write. It fails if the log lacks entries that the database already contains: etcd would then start, but
-// never become ready. It also resets an interrupted first start, and adds a snapshot if the log would take too much
-// memory.
+// checkLog inspects etcd's write-ahead log. It runs before etcd starts, because etcd truncates a log that seems to end
+// in an unfinished write.
+//
+// It fails if the log is behind the database: etcd would then start, but never become ready. It also discards the log
+// of an interrupted first start, and adds a snapshot if loading the log would take too much memory.
 func checkLog(dataDir string, log *zap.Logger) error {
 	walDir := filepath.Join(dataDir, "member", "wal")
 	if _, err := os.Stat(walDir); errors.Is(err, fs.ErrNotExist) {
@@ -43,8 +44,8 @@ func checkLog(dataDir string, log *zap.Logger) error {
 	}
 
 	if savedIndex == 0 && logged.lastIndex <= 1 && logged.state.GetCommit() == 0 {
-		// A power cut interrupted the first start before entry 1, which adds the only member, was committed. So no leader
-		// could ever be elected. Rename the log to wal.tmp: etcd then starts from scratch, and removes that directory.
+		// A power cut interrupted the first start before etcd committed log entry 1. That entry adds the only member, so no
+		// leader could ever be elected. Rename the log to wal.tmp, which makes etcd remove it and start from scratch.
 		return errors.Join(os.RemoveAll(walDir+".tmp"), os.Rename(walDir, walDir+".tmp"))
 	}
 
@@ -91,16 +92,16 @@ func lastIndexInDatabase(file string) (index uint64, err error) {
 
 // logSummary describes etcd's write-ahead log.
 type logSummary struct {
-	lastIndex uint64 // the index of the last entry
+	lastIndex uint64
 	state     *raftpb.HardState
 	// savedTerm is the term of the last entry that the database contains.
 	savedTerm uint64
-	// redundantBytes is the size of the entries after the newest snapshot that the database already contains.
+	// redundantBytes is the size of the log entries that etcd would load although the database already contains them.
 	redundantBytes int
 }
 
-// scanLog reads the log one record at a time, because it can be larger than the machine's memory. The database contains
-// the entries up to the index saved.
+// scanLog summarizes the log. It reads one record at a time, because the log can be larger than the machine's memory.
+// savedIndex is the last log entry that the database contains.
 func scanLog(walDir string, savedIndex uint64) (sum logSummary, err error) {
 	names, err := fileutil.ReadDir(walDir, fileutil.WithExt(".wal"))
 	if err != nil {
@@ -123,7 +124,7 @@ func scanLog(walDir string, savedIndex uint64) (sum logSummary, err error) {
 	var record walpb.Record
 	for err = decoder.Decode(&record); err == nil; err = decoder.Decode(&record) {
 		switch record.GetType() {
-		case wal.CrcType: // links a file to the one before it
+		case wal.CrcType: // holds the checksum of the previous log file
 			if crc := decoder.LastCRC(); crc != 0 && record.Validate(crc) != nil {
 				return sum, wal.ErrCRCMismatch
 			}
@@ -152,7 +153,7 @@ func scanLog(walDir string, savedIndex uint64) (sum logSummary, err error) {
 	if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return sum, err
 	}
-	if !hasSnapshot { // even a new log starts with one
+	if !hasSnapshot { // even a new log starts with a snapshot record
 		return sum, wal.ErrSnapshotNotFound
 	}
 	return sum, nil

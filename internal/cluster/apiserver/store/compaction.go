@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// compactInterval is kube-apiserver's interval. A revision is deleted 5 to 10 minutes after it was superseded.
+	// compactInterval is how often old revisions are deleted, as in kube-apiserver. A revision is deleted 5 to 10 minutes
+	// after it was superseded.
 	compactInterval = 5 * time.Minute
-	// maxCompactAfterBytes limits a step, which is the amount of writes that triggers a compaction by size. A revision is
-	// deleted one to two steps after it was superseded.
+	// maxCompactAfterBytes is the most that may be written before the store is compacted ahead of schedule.
 	maxCompactAfterBytes = 32 << 20
 	// housekeepingPause is the minimum time between two rounds of the housekeeper.
 	housekeepingPause = 100 * time.Millisecond
-	// compactKey is where kube-apiserver notes the last compaction.
+	// compactKey is the etcd key in which kube-apiserver records the revision of its last compaction.
 	compactKey = "compact_rev_key"
 )
 
@@ -27,13 +27,14 @@ const (
 // uses it at a time.
 type housekeeper struct {
 	*Store
-	compactAfterBytes        int64
-	revisionAtTimeCompaction int64 // the revision at the last tick
-	revisionAtSizeCompaction int64 // the revision at the last compaction by size
-	writtenAtHistoryDeletion int64 // quotaMeter.bytesWritten when all history was last deleted
-	writtenAtSizeCompaction  int64 // quotaMeter.bytesWritten at the last compaction by size
-	writtenAtForcedCommit    int64 // quotaMeter.bytesWritten at the last forced commit
-	lastDefrag               time.Time
+	compactAfterBytes int64 // writing this much triggers a compaction by size
+
+	// etcd's revision when each kind of compaction last ran.
+	revisionAtTimeCompaction, revisionAtSizeCompaction int64
+	// The value of quotaMeter.bytesWritten when each of these operations last ran.
+	writtenAtHistoryDeletion, writtenAtSizeCompaction, writtenAtForcedCommit int64
+
+	lastDefrag time.Time
 }
 
 // run compacts the store after writes and at every tick, until ctx is canceled.
@@ -66,13 +67,13 @@ func (h *housekeeper) run(ctx context.Context, every time.Duration) {
 	}
 }
 
-// minRevisionsForSnapshot is how many revisions between two ticks justify a snapshot, which frees etcd's log.
+// compactByTime requests a snapshot only if there are more than minRevisionsForSnapshot new revisions.
 const minRevisionsForSnapshot = 200
 
-// compactByTime deletes the history from before the previous tick.
+// compactByTime deletes the revisions that were superseded before its previous call.
 func (h *housekeeper) compactByTime(ctx context.Context) error {
 	old := h.revisionAtTimeCompaction
-	next, err := h.bumpRevision(ctx) // so that the newest revision of a quiet store expires too, as in upstream
+	next, err := h.bumpRevision(ctx) // as in upstream, old revisions must expire even if nothing is written
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,8 @@ func (h *housekeeper) compactByTime(ctx context.Context) error {
 	return h.compact(ctx, old)
 }
 
-// compactBySize does nothing until compactAfterBytes were written. It then deletes the history from before the previous step.
+// compactBySize runs once per compactAfterBytes written, and deletes the revisions that were superseded before its
+// previous run.
 func (h *housekeeper) compactBySize(ctx context.Context) error {
 	written := h.meter.bytesWritten.Load()
 	if written-h.writtenAtSizeCompaction < h.compactAfterBytes {
@@ -94,13 +96,14 @@ func (h *housekeeper) compactBySize(ctx context.Context) error {
 	h.writtenAtSizeCompaction = written
 	h.revisionAtSizeCompaction = h.etcd.Server.KV().Rev()
 
-	// etcd counts entries and not bytes. Only a snapshot lets it drop them from memory, and release the log's files.
+	// etcd keeps log entries in memory and on disk until the next snapshot. It schedules snapshots by the number of
+	// entries, however large they are, so request one now.
 	h.requestSnapshot()
 	return h.compact(ctx, old)
 }
 
-// requestSnapshot makes etcd take a snapshot after its next write. etcd keeps the request in a bool without a lock, and
-// has no other way to ask. That race is harmless: etcd clears the bool only just before it takes a snapshot.
+// requestSnapshot makes etcd take a snapshot after its next write. ForceSnapshot, the only API for this, sets a flag
+// without a lock. That data race is harmless, because etcd clears the flag only just before it takes a snapshot.
 //
 //go:norace
 func (h *housekeeper) requestSnapshot() { h.etcd.Server.ForceSnapshot() }

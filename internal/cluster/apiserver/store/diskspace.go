@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// walReserveBytes is the free space that defragmenting leaves on the disk, for two more files of etcd's log.
+	// walReserveBytes is the disk space that must stay free during defragmentation, so that etcd can add two WAL files.
 	walReserveBytes = 128 << 20
 	// minDefragInterval limits how often the store pauses for defragmentation.
 	minDefragInterval = time.Minute
-	// walPurgeInterval is how often released files of the log are removed. With etcd's 30 s, gigabytes can pile up.
+	// walPurgeInterval is how often obsolete WAL files are deleted. With etcd's default of 30 s, gigabytes can pile up.
 	walPurgeInterval = 5 * time.Second
 )
 
@@ -27,15 +27,15 @@ type recheckMode int
 
 const (
 	recheckIfShrunk recheckMode = iota
-	recheckAlways               // at a tick, because Events expire without a write
+	recheckAlways               // used periodically, because Kubernetes Events expire without a client's write
 )
 
-// enforceQuota deletes all history if the store exceeds its quota, and then decides whether it is full. Deleting reads
-// the whole database, so it is not repeated after every write to a full store.
+// enforceQuota marks the store as full or not full. If the store exceeds its quota, it first deletes all old revisions.
+// That reads the whole database, so a store that is already full does not repeat it after every write.
 func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error {
 	m := h.meter
-	// sizeInUse omits the writes that etcd has not committed yet, and no later write may come to commit them. So force a
-	// commit if these writes could take the store over its quota.
+	// sizeInUse counts only committed writes, and an idle etcd may not commit the last ones. Force a commit if the
+	// uncommitted writes could take the store over its quota.
 	if written := m.bytesWritten.Load(); h.sizeInUse()+written-h.writtenAtForcedCommit > m.quota {
 		h.etcd.Server.Backend().ForceCommit()
 		h.writtenAtForcedCommit = written
@@ -45,11 +45,11 @@ func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error 
 	if size > m.quota && h.shouldDeleteHistory(mode) {
 		before := m.bytesWritten.Load()
 		if err := h.deleteAllHistory(ctx); err != nil {
-			m.hasFreedSpace.Store(true) // makes shouldDeleteHistory try again in the next round
+			m.hasFreedSpace.Store(true) // makes shouldDeleteHistory return true in the next round
 			return err
 		}
-		// Writes during the compaction may have added new history. Do not declare the store full because of them, unless it
-		// is above the ceiling. They have woken the housekeeper, so the next round checks again.
+		// Writes during the compaction may have added history again. Subtract these writes, so that they do not mark the
+		// store as full, unless it is above the hard limit. The next round measures them.
 		size = h.sizeInUse()
 		if m.sizeIfFull.Load() == 0 && size <= m.hardLimit {
 			size -= m.bytesWritten.Load() - before
@@ -73,7 +73,7 @@ func (h *housekeeper) enforceQuota(ctx context.Context, mode recheckMode) error 
 	return nil
 }
 
-// shouldDeleteHistory reports whether deleting the history may bring a store below its quota.
+// shouldDeleteHistory reports whether deleting the old revisions may bring the store below its quota.
 func (h *housekeeper) shouldDeleteHistory(mode recheckMode) bool {
 	m := h.meter
 	if m.hasFreedSpace.Swap(false) || mode == recheckAlways {
@@ -85,7 +85,7 @@ func (h *housekeeper) shouldDeleteHistory(mode recheckMode) bool {
 // deleteAllHistory compacts up to the newest revision, so that sizeInUse is the size of the objects alone.
 func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 	h.writtenAtHistoryDeletion = h.meter.bytesWritten.Load()
-	// Compact at a new revision, because etcd keeps a deletion that happened exactly at the compaction's revision.
+	// Create a new revision to compact at. If the newest revision were a deletion, etcd would keep its tombstone.
 	revision, err := h.bumpRevision(ctx)
 	if err != nil {
 		return err
@@ -104,8 +104,8 @@ func (h *housekeeper) deleteAllHistory(ctx context.Context) error {
 	return nil
 }
 
-// defragment rewrites the database if most of it is free pages. etcd syncs a copy and then renames it, so a power cut
-// leaves one of two complete files. If this fails, later writes still use the free pages.
+// defragment rewrites the database if most of it is free pages. It is safe against a power cut, because etcd syncs a
+// copy and then renames it. A failure is harmless: later writes reuse the free pages.
 func (h *housekeeper) defragment() {
 	inUse := h.sizeInUse()
 	free := h.etcd.Server.Backend().Size() - inUse
@@ -114,7 +114,7 @@ func (h *housekeeper) defragment() {
 	}
 
 	h.lastDefrag = time.Now()
-	// The copy needs room for the data plus a quarter, and the log must still be able to grow.
+	// Defragmenting writes a copy of the database. Require room for 125% of the data, plus a reserve for the WAL.
 	dir := h.etcd.Server.Cfg.SnapDir()
 	var disk unix.Statfs_t
 	if err := unix.Statfs(dir, &disk); err != nil || int64(disk.Bavail)*int64(disk.Bsize) < inUse*5/4+walReserveBytes {
@@ -122,7 +122,8 @@ func (h *housekeeper) defragment() {
 		return
 	}
 
-	// Stop deleting old log files until the rename is durable. After a power cut, the old database would need them.
+	// Keep the old WAL files until the defragmented database is safely on disk. A power cut could bring back the old
+	// database, which needs them.
 	h.stopWALPurge()
 	defer h.startWALPurge()
 
@@ -135,12 +136,13 @@ func (h *housekeeper) defragment() {
 	}
 }
 
-// startWALPurge starts to delete the log files that etcd has released, except the newest two. It sets s.stopPurging,
-// which stops that.
+// startWALPurge periodically deletes the WAL files that etcd no longer needs, except the newest two, until
+// s.stopWALPurge is called.
 func (s *Store) startWALPurge() {
 	stop := make(chan struct{})
 	server := s.etcd.Server
-	done, failed := fileutil.PurgeFileWithDoneNotify(server.Logger(), server.Cfg.WALDir(), "wal", 2, walPurgeInterval, stop)
+	done, failed := fileutil.PurgeFileWithDoneNotify(server.Logger(), server.Cfg.WALDir(),
+		"wal", 2, walPurgeInterval, stop)
 	s.stopWALPurge = func() {
 		close(stop)
 		<-done

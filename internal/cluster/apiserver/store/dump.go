@@ -12,13 +12,13 @@ import (
 type Object struct {
 	Key      []byte `json:"k"`
 	Value    []byte `json:"v"`
-	HasLease bool   `json:"l,omitempty"` // it expires, as events do
+	HasLease bool   `json:"l,omitempty"` // the key expires, like that of a Kubernetes Event
 }
 
 const (
 	dumpPageSize         = 500
 	maxRestoreBatchBytes = 512 << 10 // etcd refuses requests of more than 1.5 MiB
-	// restoredLeaseTTL is the new lifetime of restored objects with a lease, in seconds. It is that of events.
+	// restoredLeaseTTL is how many seconds a restored key with an etcd lease lives. It matches the default TTL of Events.
 	restoredLeaseTTL = 3600
 )
 
@@ -52,7 +52,8 @@ func Dump(ctx context.Context, client *clientv3.Client) iter.Seq2[Object, error]
 	}
 }
 
-// Dump is like the function Dump, but also delays compaction until it is done, unless the store exceeds its quota.
+// Dump reads a consistent snapshot of all objects. Compaction waits until it is done, unless the store exceeds its
+// quota.
 func (s *Store) Dump(ctx context.Context) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		s.activeDumps.Add(1)

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Errors that end a store. None of them silently loses a write that was acknowledged.
+// These errors stop the store. Acknowledged writes are never lost silently.
 var (
 	ErrDiskFull = errors.New("the disk is full")
 	ErrReadOnly = errors.New("the file system is read-only")
@@ -27,7 +27,7 @@ type fatalErrorHook struct {
 	err          error         // valid after done is closed
 	done         chan struct{} // closed at the first failure
 	dir          string
-	hasReadFiles atomic.Bool // etcd has read its files
+	hasReadFiles atomic.Bool // set once etcd has started
 }
 
 func newFatalErrorHook(dir string) *fatalErrorHook {
@@ -57,14 +57,14 @@ func (f *fatalErrorHook) fail(message string, fields []zapcore.Field) {
 	})
 }
 
-// unreadableError is an error while the store reads its files at the start. Unless the system caused it, it proves that
-// the files are damaged.
+// unreadableError marks an error that occurred while etcd read its files at startup. It means that the files are
+// damaged, unless the cause is a system error such as a full disk.
 type unreadableError struct{ error }
 
 func (u unreadableError) Unwrap() error { return u.error }
 
-// withAdvice adds to an error what the user can do about it. It searches the error's text, because etcd sometimes
-// keeps a system error only as text.
+// withAdvice adds to an error what the user can do about it. It searches the error's text, because etcd sometimes keeps
+// a system error only as text.
 func withAdvice(dir string, err error) error {
 	mentions := func(causes ...unix.Errno) bool {
 		return slices.ContainsFunc(causes, func(c unix.Errno) bool { return strings.Contains(err.Error(), c.Error()) })

@@ -8,9 +8,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// newLog returns a logger for etcd that writes to log, with the fields of each message as JSON. Messages that would end
-// the process are logged as errors. All others are logged at level debug, because etcd retries after its errors or also
-// returns them to its callers.
+// newLog returns a logger for etcd that writes to log. Fatal messages are logged as errors. Everything else is logged
+// at debug level, because etcd either retries after an error or returns it to the caller.
 func newLog(log *slog.Logger, f *fatalErrorHook) *zap.Logger {
 	// newCore returns a core that takes either only the fatal messages or only the others, and logs them at level.
 	newCore := func(level slog.Level, fatal bool) zapcore.Core {

@@ -19,43 +19,43 @@ import (
 )
 
 const (
-	// revisionScale is how many revisions of a Mirror fit between two revisions of etcd.
+	// revisionScale converts an etcd revision to a Mirror revision. It leaves a gap in which heartbeats are numbered.
 	revisionScale = 1 << 20
-	// A Mirror keeps at least minMirrorEvents past events. It keeps more, up to maxMirrorBytes and the age
-	// compactInterval.
+	// A Mirror keeps past events for watches. It drops the oldest ones when they exceed maxMirrorBytes or are older than
+	// compactInterval, but always keeps minMirrorEvents.
 	minMirrorEvents = 32
 	maxMirrorBytes  = 1 << 20
 )
 
-// A Mirror serves the keys with one prefix from memory, so that heartbeats need not reach the disk. All other writes go
-// to etcd first, so they are fully durable.
+// A Mirror is an in-memory copy of the etcd keys with one prefix. It keeps node heartbeats (Lease renewals) off the
+// disk. All other writes go to etcd first, so they are fully durable.
 //
-// A heartbeat needs a new revision although etcd does not see it. So a write at etcd's revision R gets the revision
-// R*revisionScale, and the heartbeats after it count up from there. Revisions never go back, even after a crash, and an
-// object that was written to the disk keeps its revision.
+// Every heartbeat needs a new revision, although etcd does not see it. So the Mirror has its own numbering: etcd's
+// revision R becomes R*revisionScale, and the heartbeats after it count up from there. Revisions never go back, even
+// after a crash, and an object that was written to disk keeps its revision.
 type Mirror struct {
 	etcd        *clientv3.Client
 	isHeartbeat func(ctx context.Context, key string) bool
 
-	writeMu     sync.Mutex      // held for a whole write, so that readers never wait for the disk
-	unsavedKeys map[string]bool // keys that may differ on the disk; guarded by writeMu
+	writeMu     sync.Mutex      // serializes writes; separate from mu, so that readers never wait for the disk
+	unsavedKeys map[string]bool // keys whose value in etcd may be outdated; guarded by writeMu
 
-	mu               sync.Mutex // guards the rest; revision and values change only with both locks
+	mu               sync.Mutex // guards the fields below; changing revision or values also needs writeMu
 	revision         int64
 	values           map[string]*mvccpb.KeyValue
 	events           []*clientv3.Event // every event since oldestRevision
-	eventTimes       []time.Time       // the time of each event
-	eventBytes       int               // the total size of events
+	eventTimes       []time.Time
+	eventBytes       int // the total size of the events
 	oldestRevision   int64
 	progressRequests int
-	changed          chan struct{} // closed and replaced when the watches have work
+	changed          chan struct{} // closed and replaced to wake the watches
 }
 
-// NewMirror reads the keys with a prefix. From then on they must be used only through the Mirror, until Close. An
-// update for which isHeartbeat is true stays in memory, and is lost in a crash.
+// NewMirror loads the keys with a prefix into memory. Until Close, these keys must be accessed only through the Mirror.
+// An update for which isHeartbeat returns true is not written to disk, and is lost in a crash.
 func (s *Store) NewMirror(ctx context.Context, prefix string,
 	isHeartbeat func(ctx context.Context, key string) bool) (*Mirror, error) {
-	// Without a new etcd revision, the revisions of the last heartbeats before a crash would be reused.
+	// Advance etcd's revision. Otherwise, after a crash, new heartbeats would reuse the revisions of the lost ones.
 	if _, err := s.bumpRevision(ctx); err != nil {
 		return nil, err
 	}
@@ -86,8 +86,8 @@ func (s *Store) NewMirror(ctx context.Context, prefix string,
 	return m, nil
 }
 
-// Client returns a client with the calls that upstream's storage makes for objects that do not expire. Closing the
-// client is not necessary.
+// Client returns an etcd client that reads and writes the Mirror. It supports only the calls that upstream's storage
+// makes for objects without a TTL, and need not be closed.
 func (m *Mirror) Client() *kubernetes.Client {
 	client := clientv3.NewCtxClient(context.Background())
 	client.KV = clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(&mirrorReader{m: m}), client)
@@ -95,7 +95,7 @@ func (m *Mirror) Client() *kubernetes.Client {
 	return &kubernetes.Client{Client: client, Kubernetes: mirrorWriter{kubernetes.Client{Client: client}, m}}
 }
 
-// CompactRevision implements etcd3.Compactor: earlier revisions are gone.
+// CompactRevision implements etcd3.Compactor. It returns the oldest revision that can still be read.
 func (m *Mirror) CompactRevision() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -131,8 +131,8 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 		return kubernetes.PutResponse{KV: old, Revision: m.revision}, nil
 	}
 
-	// Only a heartbeat on an existing key may skip the disk. Even a heartbeat is saved if the revisions up to etcd's next
-	// one are used up. save clears the unsaved mark again.
+	// A heartbeat on an existing key stays in memory, and all other writes go to etcd. A heartbeat also goes to etcd if
+	// the gap between two etcd revisions is used up (see revisionScale).
 	m.unsavedKeys[key] = true
 	revision := m.revision + 1
 	if old == nil || next == nil || revision%revisionScale == 0 || !m.isHeartbeat(ctx, key) {
@@ -148,7 +148,7 @@ func (m *Mirror) write(ctx context.Context, key string, expected int64,
 	return kubernetes.PutResponse{Succeeded: true, Revision: revision}, nil
 }
 
-// save writes to etcd, and returns its revision.
+// save writes a key to etcd, or deletes it if kv is nil. It returns etcd's new revision.
 func (m *Mirror) save(ctx context.Context, key string, kv *mvccpb.KeyValue) (int64, error) {
 	op := clientv3.OpDelete(key)
 	if kv != nil {
@@ -189,7 +189,8 @@ func (m *Mirror) applyWrite(key string, revision int64, old, next *mvccpb.KeyVal
 	m.eventBytes += eventSize(event)
 
 	// Drop the oldest events beyond the limits.
-	for len(m.events) > minMirrorEvents && (m.eventBytes > maxMirrorBytes || time.Since(m.eventTimes[0]) > compactInterval) {
+	for len(m.events) > minMirrorEvents && (m.eventBytes > maxMirrorBytes ||
+		time.Since(m.eventTimes[0]) > compactInterval) {
 		m.oldestRevision = m.events[0].Kv.ModRevision
 		m.eventBytes -= eventSize(m.events[0])
 		m.events[0] = nil
@@ -270,7 +271,7 @@ func (r *mirrorReader) Range(_ context.Context, q *etcdserverpb.RangeRequest) (*
 	return answer, nil
 }
 
-// mirrorWriter adds the writes to the reads of a client.
+// mirrorWriter sends the puts and deletes of an etcd client to the Mirror.
 type mirrorWriter struct {
 	kubernetes.Client
 	m *Mirror

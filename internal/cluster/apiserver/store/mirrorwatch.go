@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// mirrorWatcher is the clientv3.Watcher of a Mirror. Its watches start at a revision, and end with their contexts.
-// Every event has the previous value.
+// mirrorWatcher implements clientv3.Watcher for a Mirror. A watch must name its start revision, and its events always
+// include the previous value.
 type mirrorWatcher struct{ m *Mirror }
 
 func (w mirrorWatcher) Close() error { return nil }
@@ -32,7 +32,7 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 		defer close(answers)
 
 		for {
-			// Either there is a response to send, or wait is set. A nil channel disables the other case of the select.
+			// Either send the response, or wait for a change. Only one of send and wait is non-nil, so only that case can fire.
 			answer, wait := w.m.nextResponse(position)
 			send := answers
 			if wait != nil {
@@ -53,15 +53,15 @@ func (w mirrorWatcher) Watch(ctx context.Context, key string, options ...clientv
 	return answers
 }
 
-// mirrorWatch is the position of one watch.
+// mirrorWatch holds the key range of one watch, and how far the watch has got.
 type mirrorWatch struct {
 	startKey, endKey string
-	revision         int64 // all events up to it were sent
-	progressAnswered int   // how many of the Mirror's progressRequests it has answered
+	revision         int64 // the watch has received all events up to this revision
+	progressAnswered int   // the value of Mirror.progressRequests at the last progress response
 }
 
-// nextResponse returns the next response of a watch, and advances its position. If there is nothing to send, it returns
-// a channel that is closed when that may have changed.
+// nextResponse returns the next response of a watch, and advances its position. If there is nothing to send, wait is
+// non-nil, and is closed when the caller should try again.
 func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wait <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -81,16 +81,15 @@ func (m *Mirror) nextResponse(w *mirrorWatch) (answer clientv3.WatchResponse, wa
 	}
 
 	w.revision = max(w.revision, m.revision)
-	switch {
-	case len(answer.Events) > 0:
-		// Send the events.
-	case w.progressAnswered < m.progressRequests && w.revision == m.revision:
+	if len(answer.Events) > 0 {
+		return answer, nil
+	}
+	if w.progressAnswered < m.progressRequests && w.revision == m.revision {
 		// A response without events answers a progress request.
 		w.progressAnswered = m.progressRequests
-	default:
-		wait = m.changed
+		return answer, nil
 	}
-	return answer, wait
+	return answer, m.changed
 }
 
 func (m *Mirror) eventsAfter(revision int64) []*clientv3.Event {

@@ -22,25 +22,26 @@ import (
 const (
 	minQuota = 128 << 20
 	maxQuota = 2 << 30 // etcd's default
-	// maxGrowthWhenFull is how much one update may add to an object in a full store. It is enough for a status, and for the
-	// steps of a deletion.
+	// maxGrowthWhenFull is how many bytes one update may add to an object in a full store. It is enough to update a
+	// status, or to mark an object for deletion.
 	maxGrowthWhenFull = 4 << 10
 )
 
-// QuotaForMemory returns the quota for a process with the given memory. An object is in memory several times: in the
-// database's mapping, in the watch cache and in informers. The heap also grows to twice its live size.
+// QuotaForMemory returns the store's quota for a process with the given memory: one eighth of it, within limits. Each
+// object is in memory several times (database, watch cache, informers), and Go's heap grows to twice its live size.
 func QuotaForMemory(memory int64) int64 { return min(max(memory/8, minQuota), maxQuota) }
 
-// quotaMeter counts writes, and refuses growth while the store is full. It replaces etcd's own quota, which also counts
-// history and free pages, and whose alarm refuses even the updates that are needed to delete a pod or a namespace.
+// quotaMeter counts writes, and refuses growth while the store is full. It replaces etcd's own quota, which has two
+// problems: it counts old revisions and free pages, and it refuses even the updates needed to delete a pod or a
+// namespace.
 type quotaMeter struct {
-	bytesWritten  atomic.Int64 // bytes
-	hasFreedSpace atomic.Bool  // an object was deleted or has shrunk
+	bytesWritten  atomic.Int64
+	hasFreedSpace atomic.Bool // an object was deleted or has shrunk
 	writeSignal   wake.Signal
 
 	quota      int64
-	hardLimit  int64        // above it, no object may grow at all
-	sizeIfFull atomic.Int64 // the size of a full store, and otherwise 0
+	hardLimit  int64        // above this size, a full store refuses even small growth
+	sizeIfFull atomic.Int64 // the store's size in bytes while it is full; 0 otherwise
 }
 
 // admit returns an error if the store is full and ops would create an object or enlarge one too much. Deletions always
@@ -65,8 +66,8 @@ func (m *quotaMeter) admit(ctx context.Context, kv etcdserverpb.KVServer, ops []
 			return m.fullError(size)
 		}
 
-		// Small updates pass until the store reaches its ceiling. An object that shrinks may end the full state, so tell the
-		// housekeeper.
+		// Allow small growth until the store reaches its hard limit. If an object shrinks a lot, record that, because the
+		// store may no longer be full.
 		growth := len(put.Value) - len(old.Kvs[0].Value)
 		if growth > maxGrowthWhenFull || (growth > 0 && size > m.hardLimit) {
 			return m.fullError(size)
@@ -98,7 +99,7 @@ func (m *quotaMeter) recordWrites(ops []*etcdserverpb.RequestOp) {
 	}
 }
 
-// CheckQuota returns an error with the cause and the fix while the objects alone exceed the quota.
+// CheckQuota returns an error while the store is full. The error tells the user how to free space.
 func (s *Store) CheckQuota() error {
 	if size := s.meter.sizeIfFull.Load(); size > 0 {
 		return s.meter.fullError(size)
@@ -106,8 +107,8 @@ func (s *Store) CheckQuota() error {
 	return nil
 }
 
-// setUpQuota sets the quota and the limits that derive from it, and enforces them once. It first clears the NOSPACE alarm
-// of a store that was filled under etcd's own quota.
+// setUpQuota sets the quota and the limits that derive from it, and enforces them once. It first clears etcd's NOSPACE
+// alarm, which is left over if the store once exceeded etcd's own quota.
 func (h *housekeeper) setUpQuota(ctx context.Context, quota int64) error {
 	alarmed := false
 	for _, alarm := range h.etcd.Server.Alarms() {
@@ -144,9 +145,9 @@ func (h *housekeeper) setUpQuota(ctx context.Context, quota int64) error {
 	return h.enforceQuota(ctx, recheckIfShrunk)
 }
 
-// loadMinQuota returns the lower limit for the quota: the store's size when it first got a quota, plus a quarter. The
-// first call saves that value in dir. Objects from a backup, or from a release with a larger quota, thus never make a
-// store full.
+// loadMinQuota returns the lower limit for the quota. The first call sets it to 125% of the store's size, and saves it
+// in dir. This way a store does not start out full if its objects come from a backup, or from a release with a larger
+// quota.
 func loadMinQuota(dir string, inUse int64) (int64, error) {
 	file := filepath.Join(dir, "least-quota")
 	text, err := os.ReadFile(file)

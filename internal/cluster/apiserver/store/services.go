@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/server/v3/proxy/grpcproxy/adapter"
 )
 
-// etcdServices wraps the etcd services that read the database for clients, so that their calls finish before the
-// database closes. etcd's gRPC server would ensure that, but the clients in this process call etcd directly. Upstream's
-// watches keep reading for a moment after they are stopped.
+// etcdServices wraps etcd's KV and watch services, so that the store can wait for running calls before it closes the
+// database. Normally etcd's gRPC server does that, but the clients in this process bypass it. The wait is needed
+// because upstream's watches keep reading for a moment after they are stopped.
 type etcdServices struct {
 	etcdserverpb.KVServer
 	etcdserverpb.WatchServer
@@ -47,7 +47,8 @@ func (s *etcdServices) newClient(etcd *etcdserver.EtcdServer) *clientv3.Client {
 	return c
 }
 
-// beginCall read-locks s.running, which the caller must unlock. After stop, it fails without holding the lock.
+// beginCall read-locks s.activeCalls, which the caller must unlock. If the store has stopped, it returns an error
+// instead.
 func (s *etcdServices) beginCall() error {
 	s.activeCalls.RLock()
 	if s.ctx.Err() != nil {
@@ -73,7 +74,7 @@ func (s *etcdServices) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*et
 	if err := s.meter.admit(ctx, s.KVServer, r.Success); err != nil {
 		return nil, err
 	}
-	defer s.meter.recordWrites(r.Success) // upstream's storage writes only in this branch of transactions
+	defer s.meter.recordWrites(r.Success) // upstream's storage never writes in the Failure branch
 	answer, err := s.KVServer.Txn(ctx, r)
 	if err == nil && answer.Succeeded {
 		s.writes.record(r.Success, answer.Header.Revision)
@@ -92,7 +93,7 @@ func (s *etcdServices) Watch(stream etcdserverpb.Watch_WatchServer) error {
 	return s.WatchServer.Watch(cancelableWatchStream{stream, ctx})
 }
 
-// cancelableWatchStream is a stream that can end before its client does.
+// cancelableWatchStream replaces the context of a watch stream, so that stopping the store ends the watch.
 type cancelableWatchStream struct {
 	etcdserverpb.Watch_WatchServer
 	ctx context.Context

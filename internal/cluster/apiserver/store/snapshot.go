@@ -19,16 +19,16 @@ import (
 	"minato/internal/sys/atomicfile"
 )
 
-// maxRedundantLogBytes limits the size of the log entries that etcd loads at its start although the database already
-// contains them. This release takes a snapshot at every compaction by size. Older releases took one only every 2,000
-// entries, however large.
+// maxRedundantLogBytes limits how much of the WAL etcd may load at startup although the database already contains it.
+// Beyond that, checkLog adds a snapshot. Older minato releases could leave such a WAL, because they took a snapshot
+// only every 2,000 entries, however large.
 const maxRedundantLogBytes = 2 * maxCompactAfterBytes
 
-// writeSnapshot adds a snapshot to the files of a stopped etcd. saved is the index of the last log entry that the
-// database contains. The snapshot saves memory, because etcd loads all entries after the newest snapshot.
+// writeSnapshot adds a snapshot at log entry savedIndex to the files of a stopped etcd. This saves memory, because at
+// startup etcd loads only the entries after the newest snapshot.
 //
-// No entry is deleted, and the writes have etcd's own order: the database, the snapshot's file, and then the record in
-// the log. A power cut thus leaves at most a file or an unfinished record, which etcd ignores.
+// It is safe against a power cut. It deletes no entry, and writes in the same order as etcd: the database, the snapshot
+// file, and then the WAL record. At worst it leaves a stray file or an unfinished record, which etcd ignores.
 func writeSnapshot(dataDir string, savedIndex uint64, logged logSummary, log *zap.Logger) error {
 	dir := filepath.Join(dataDir, "member", "snap")
 	members, err := readMembersAndSync(filepath.Join(dir, "db"))
@@ -56,8 +56,8 @@ func writeSnapshot(dataDir string, savedIndex uint64, logged logSummary, log *za
 	walDir := filepath.Join(dataDir, "member", "wal")
 	record := &walpb.Snapshot{Index: &savedIndex, Term: &logged.savedTerm, ConfState: &voters}
 
-	// etcd ignores a snapshot beyond the commit index, and the index in the log may lag. Raise it to saved, which is safe
-	// because every entry in the database was committed.
+	// etcd ignores a snapshot that is ahead of the commit index, and the commit index in the WAL may be outdated. Raising
+	// it to savedIndex is safe, because every entry in the database was committed.
 	logged.state.Commit = new(max(logged.state.GetCommit(), savedIndex))
 	err = appendSnapshot(walDir, record, logged.state, log)
 	if errors.Is(err, io.ErrUnexpectedEOF) && wal.Repair(log, walDir) { // as etcd does with an unfinished write
@@ -66,8 +66,8 @@ func writeSnapshot(dataDir string, savedIndex uint64, logged logSummary, log *za
 	return err
 }
 
-// readMembersAndSync returns the members of the etcd cluster. It also syncs the database, because a process that was killed
-// may have left its last commit in the page cache.
+// readMembersAndSync returns the members of the etcd cluster. It also syncs the database, because a process that was
+// killed may have left its last commit in the page cache.
 func readMembersAndSync(file string) (members []*membership.Member, err error) {
 	db, err := bolt.Open(file, 0o600, &bolt.Options{ReadOnly: true})
 	if err != nil {
@@ -99,8 +99,8 @@ func appendSnapshot(walDir string, record *walpb.Snapshot, state *raftpb.HardSta
 		return err
 	}
 	defer w.Close()
-	// etcd appends to a log only after it was read to its end. ReadAll keeps only the entries after the snapshot in
-	// memory.
+	// etcd can append to a WAL only after reading it to the end. This needs little memory, because ReadAll discards the
+	// entries before the snapshot.
 	if _, _, _, err := w.ReadAll(); err != nil && !errors.Is(err, wal.ErrSnapshotNotFound) {
 		return err
 	}

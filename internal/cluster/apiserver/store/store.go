@@ -33,8 +33,8 @@ type Config struct {
 	// Dir holds the data and the lock. It is created with mode 0700.
 	Dir string
 	Log *slog.Logger
-	// Quota is the size of all objects at which the store is full. With 0, the store has no limit and keeps all history;
-	// that is for copying it.
+	// Quota is the total size of objects, in bytes, at which the store is full. 0 turns off both the limit and compaction,
+	// for a store that is opened only to be copied.
 	Quota int64
 }
 
@@ -46,7 +46,7 @@ type Store struct {
 	activeDumps     atomic.Int32
 	dir             string
 	log             *slog.Logger
-	stopHousekeeper func() // nil without a housekeeper
+	stopHousekeeper func() // nil if Config.Quota is 0
 	stopWALPurge    func()
 	lock            *os.File
 	failure         *fatalErrorHook
@@ -88,9 +88,8 @@ func Start(ctx context.Context, cfg Config) (*Store, error) {
 	return s, nil
 }
 
-// startHousekeeper starts the goroutine that compacts the store and enforces the quota, and waits until it has prepared
-// the store. A fatal error of etcd can end that goroutine or block it forever, so every wait for it also watches
-// s.failure.
+// startHousekeeper starts the goroutine that compacts the store and enforces the quota, and waits until the quota is
+// set up. A fatal etcd error can kill or block that goroutine, so the waits for it also end when the store fails.
 func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	prepared := make(chan error, 1)
@@ -106,7 +105,7 @@ func (s *Store) startHousekeeper(ctx context.Context, quota int64) error {
 	go func() { // ends with ctx
 		defer close(ended)
 		s.startWALPurge()
-		defer func() { s.stopWALPurge() }() // read the field late: defragment restarts purging and replaces it
+		defer func() { s.stopWALPurge() }() // a closure, because defragment replaces s.stopWALPurge
 		h := &housekeeper{Store: s}
 		err := h.setUpQuota(ctx, quota)
 		prepared <- err
@@ -132,7 +131,7 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 
 	// Start etcd in a goroutine of its own, because a fatal error ends the calling goroutine (see fatalErrorHook).
 	started := make(chan result, 1)
-	go func() { // ends when etcd has started, or by a failure
+	go func() {
 		defer func() {
 			if p := recover(); p != nil { // parts of etcd panic if the log is damaged
 				s.failure.fail(fmt.Sprint(p), nil)
@@ -181,8 +180,9 @@ func (s *Store) open(ctx context.Context, cfg Config) error {
 	}
 }
 
-// pinStorageVersion makes etcd announce the version that minato's first releases used. etcd upgrades its files to the
-// version of its oldest member, and has no setting to prevent that. See docs/design/decisions/0013-store-format.md.
+// pinStorageVersion keeps etcd's files in the 3.6 format that minato's first releases used. etcd has no setting for
+// this: it upgrades the files to the version of its oldest member. So the only member claims to be version 3.6. See
+// docs/design/decisions/0013-store-format.md.
 var pinStorageVersion = sync.OnceFunc(func() { version.Version = version.V3_6.String() })
 
 func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {
@@ -199,12 +199,12 @@ func etcdConfig(cfg Config, f *fatalErrorHook) *embed.Config {
 
 	// There are no other voters, so the election can be over in a tenth of a second.
 	c.TickMs, c.ElectionMs = 20, 100
-	c.QuotaBackendBytes = -1 // see quotaMeter
-	c.MaxWalFiles = 0        // see startWALPurge
+	c.QuotaBackendBytes = -1 // no limit; quotaMeter enforces the quota instead
+	c.MaxWalFiles = 0        // no purging; startWALPurge deletes old files instead
 	c.MaxTxnOps = maxTxnOps
 	c.WatchProgressNotifyInterval = time.Minute // as often as a watch cache sends bookmarks
 
-	// etcd keeps log entries in memory for slow followers, and here there are none.
+	// Keep few log entries in memory. They only serve slow followers, and this cluster has none.
 	c.SnapshotCount, c.SnapshotCatchUpEntries = 2000, 5
 	c.ZapLoggerBuilder = embed.NewZapLoggerBuilder(newLog(cfg.Log, f))
 	return c

@@ -7,14 +7,14 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// writeRevisions tracks the revision of the last write to each resource, by key prefix. The prefix is
-// /registry/GROUP/RESOURCE if the group has a dot, and otherwise has two levels, such as /registry/pods.
+// writeRevisions tracks the revision of the last write to each resource. A resource is identified by its key prefix,
+// such as /registry/pods or /registry/discovery.k8s.io/endpointslices.
 type writeRevisions struct {
 	mu           sync.Mutex
 	lastByPrefix map[string]int64
 }
 
-// record notes revision as the last write to the resource of each put or delete in ops.
+// record stores revision as the last write of every resource that ops change.
 func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -25,8 +25,8 @@ func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 			key = op.GetRequestDeleteRange().GetKey()
 		}
 
-		// The key /registry/pods/... splits into "", "registry", "pods", and so on, so its prefix has three parts. If
-		// the third part has a dot, it is a group, and the resource is the fourth.
+		// Cut the key after the resource: /registry/pods has 3 parts, counting the empty one before the first slash.
+		// /registry/discovery.k8s.io/endpointslices has 4; the dot shows that it includes an API group.
 		parts := bytes.SplitN(key, []byte("/"), 5)
 		depth := 3
 		if len(parts) > depth && bytes.ContainsRune(parts[2], '.') {
@@ -40,7 +40,7 @@ func (w *writeRevisions) record(ops []*etcdserverpb.RequestOp, revision int64) {
 }
 
 // LastWriteRevision returns the revision of the last write below a prefix such as /registry/pods, or 0 if there was
-// none since Start. A watch that has reached it has seen every acknowledged write.
+// none since Start. A watch that has reached this revision has seen every acknowledged write.
 func (s *Store) LastWriteRevision(prefix string) int64 {
 	w := &s.services.writes
 	w.mu.Lock()

@@ -2,11 +2,11 @@ package watchhistory
 
 import "time"
 
-// maxAge is how long Kubernetes promises that a watch can be resumed: the interval at which the store is compacted.
+// maxAge is how long events are kept. Kubernetes promises that a watch can be resumed for this long.
 const maxAge = 5 * time.Minute
 
-// expire drops the events that are older than maxAge. The last events of a burst are few, but they pin many pages of
-// the heap. The newest event stays, because upstream needs one to know where the history begins.
+// expire drops the events that are older than maxAge. Even a few old events can keep many heap pages from being freed.
+// The newest event stays, because upstream needs one to know where the history begins.
 func (h *History) expire(now time.Time) {
 	h.lock.Lock()
 	defer h.lock.Unlock()

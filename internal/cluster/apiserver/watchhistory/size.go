@@ -2,10 +2,10 @@ package watchhistory
 
 import "reflect"
 
-// Upstream keeps all events of 75 s. That is gigabytes if a client changes a large object in a loop, and hundreds of
-// megabytes if it changes many small ones. These are the limits of one cache.
+// These constants limit the history of one watch cache. Upstream keeps every event for 75 s, which takes gigabytes if a
+// client updates a large object in a loop, and hundreds of megabytes for many small ones.
 const (
-	maxBytes  = 32 << 20 // of the objects in its events
+	maxBytes  = 32 << 20 // total size of the objects in the events
 	maxEvents = 1000
 )
 
@@ -23,7 +23,7 @@ func (h *History) limitSize() {
 	h.lock.RUnlock()
 
 	for _, event := range added {
-		// The previous object is usually that of an earlier event, so only the larger of the two counts.
+		// Count only the larger of the two objects, because PrevObject is usually shared with an earlier event.
 		size := max(sizeOf(event.FieldByName("Object")), sizeOf(event.FieldByName("PrevObject")))
 		h.eventSizes = append(h.eventSizes, size)
 		h.totalBytes = h.totalBytes + size
@@ -33,7 +33,7 @@ func (h *History) limitSize() {
 		return
 	}
 
-	// Find the oldest event that may stay by forgetting sizes, and then drop the events before it from the ring.
+	// Advance firstMeasuredIndex until the remaining events fit the limits, and then drop the earlier events.
 	for h.tooLarge() && len(h.eventSizes) > 1 {
 		h.forgetSizesBefore(h.firstMeasuredIndex + 1)
 	}
@@ -53,8 +53,8 @@ func (h *History) forgetSizesBefore(start int) {
 	h.firstMeasuredIndex = max(h.firstMeasuredIndex, start)
 }
 
-// sizeOf estimates the memory that a value points to. The API's internal types have no method for this. Private fields
-// are skipped, because they may point to shared values, such as a time zone.
+// sizeOf estimates the memory that a value points to. It uses reflection, because the API's internal types have no Size
+// method. It skips private fields, which may point to shared values such as a time zone.
 func sizeOf(v reflect.Value) (size int) {
 	switch v.Kind() {
 	case reflect.String:
@@ -65,7 +65,7 @@ func sizeOf(v reflect.Value) (size int) {
 		}
 	case reflect.Slice:
 		size = v.Cap() * int(v.Type().Elem().Size())
-		if v.Type().Elem().Kind() != reflect.Uint8 { // bytes point to nothing more
+		if v.Type().Elem().Kind() != reflect.Uint8 { // the elements of a []byte hold no pointers
 			for i := range v.Len() {
 				size += sizeOf(v.Index(i))
 			}

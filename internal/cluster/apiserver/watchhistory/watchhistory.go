@@ -19,27 +19,29 @@ import (
 	"k8s.io/apiserver/pkg/storage/cacher"
 )
 
-// sizeCheckDelay gives a change time to reach the ring, and merges the changes of a burst.
+// sizeCheckDelay is the wait between a change and the size check. It lets the watch cache store the event, and lets one
+// check cover a burst of changes.
 const sizeCheckDelay = 100 * time.Millisecond
 
-// History is the ring of events of one watch cache. Only one goroutine may trim it.
+// History is the ring buffer in which one watch cache keeps its past events. Only one goroutine may trim it.
 type History struct {
 	cacher *cacher.Cacher
 
-	// These point into upstream's watchCache. The events have the indexes start to end-1, and event i is at
-	// ring[i%capacity].
+	// These fields point to private fields of upstream's watchCache. Events are numbered from start to end-1, and event i
+	// is stored at ring[i%capacity].
 	lock                              *sync.RWMutex
 	ring                              reflect.Value
 	capacity, minCapacity, start, end *int
 	hasRemovedEvents                  *bool
 	freshDuration                     *time.Duration // how long upstream promises to keep an event
 
-	firstMeasuredIndex int   // the index of the event that sizes starts with
-	eventSizes         []int // the size of each measured event
-	totalBytes         int   // the sum of sizes
+	firstMeasuredIndex int   // the number of the event whose size is eventSizes[0]
+	eventSizes         []int // in bytes
+	totalBytes         int   // the sum of eventSizes
 }
 
-// New finds the history of a cache. It fails if a new version of upstream has other fields.
+// New returns the history of a watch cache. It fails if a Kubernetes upgrade has changed the private fields that it
+// uses.
 func New(c *cacher.Cacher) (*History, error) {
 	cache := derefField(reflect.ValueOf(c).Elem(), "watchCache")
 	history := derefField(cache, "history")
@@ -59,7 +61,7 @@ func New(c *cacher.Cacher) (*History, error) {
 		bindField(history, "endIndex", &h.end),
 		bindField(history, "removedEventSinceRelist", &h.hasRemovedEvents),
 		bindField(history, "eventFreshDuration", &h.freshDuration),
-		// The fields of an event are only checked here, and read by name later.
+		// Only check that events have these fields. They are read by name later.
 		bindField(event, "Object", new(*runtime.Object)),
 		bindField(event, "PrevObject", new(*runtime.Object)),
 		bindField(event, "RecordTime", new(*time.Time)),
@@ -67,7 +69,7 @@ func New(c *cacher.Cacher) (*History, error) {
 	)
 }
 
-// derefField returns the struct that a field points to, or an empty one.
+// derefField returns the struct that the named field points to. If there is none, it returns an empty struct.
 func derefField(of reflect.Value, name string) reflect.Value {
 	if field := of.FieldByName(name); pointsToStruct(field) && !field.IsNil() {
 		return field.Elem()
@@ -108,9 +110,9 @@ func (h *History) Run(ctx context.Context, changed <-chan struct{}) {
 	}
 }
 
-// Trim shrinks the ring by upstream's own rule: it halves the capacity as long as all fresh events fit into a quarter
-// of it. Open watches continue. A new watch that starts before the remaining events is told that its version has
-// expired.
+// Trim shrinks the ring buffer by upstream's own rule: it halves the capacity while the events younger than
+// freshDuration fill less than a quarter of it. Open watches continue. A new watch that needs a dropped event gets a
+// "too old resource version" error.
 func (h *History) Trim(now time.Time) {
 	h.lock.Lock()
 	defer h.lock.Unlock()
@@ -144,7 +146,7 @@ func (h *History) dropBefore(start int) {
 		h.event(*h.start).SetZero()
 	}
 	*h.hasRemovedEvents = true
-	// The cache also has a snapshot of all objects for each event. Compact fails only for a malformed number.
+	// Also drop the snapshot of all objects that the cache keeps per event. Compact fails only for a malformed number.
 	_ = h.cacher.Compact(strconv.FormatUint(h.event(start).Elem().FieldByName("ResourceVersion").Uint(), 10))
 }
 
