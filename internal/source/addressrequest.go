@@ -58,9 +58,9 @@ func parseAddressRequest(
 // three, and MetalLB writes the last one.
 var metalLBAnnotationNames = []string{"address-pool", "allow-shared-ip", "loadBalancerIPs", "ip-allocated-from-pool"}
 
-// foreignAnnotations are the annotations that request addresses from kube-vip and Cilium, each with its MetalLB
+// otherLoadBalancerAnnotations are the annotations that request addresses from kube-vip and Cilium, each with its MetalLB
 // equivalent.
-var foreignAnnotations = []struct{ key, metalLBName string }{
+var otherLoadBalancerAnnotations = []struct{ key, metalLBName string }{
 	{"kube-vip.io/loadbalancerIPs", "loadBalancerIPs"},
 	{"lbipam.cilium.io/ips", "loadBalancerIPs"},
 	{"io.cilium/lb-ipam-ips", "loadBalancerIPs"},
@@ -72,7 +72,7 @@ var foreignAnnotations = []struct{ key, metalLBName string }{
 // MetalLB and kube-proxy ignore these annotations too.
 func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
 	var warnings model.Warnings
-	for _, foreign := range foreignAnnotations {
+	for _, foreign := range otherLoadBalancerAnnotations {
 		value := strings.TrimSpace(svc.Annotations[foreign.key])
 		// There is no warning if MetalLB's annotation has the same value.
 		if value != "" && value != metalLBAnnotation(svc, foreign.metalLBName) {

@@ -9,9 +9,9 @@ import (
 // agentTracker counts the live agents on each node, using the endpoints of the agents' Service. During a rolling
 // update, a node has two agents.
 type agentTracker struct {
-	slices         []*SliceObject // EndpointSlices that liveByNode includes
-	numStaticNodes int            // number of AdminRestrictions.AgentNodes that liveByNode includes
-	liveByNode     map[string]int // number of live backends, by node name
+	countedSlices    []*SliceObject // EndpointSlices that liveAgentsByNode includes
+	numStaticNodes   int            // number of AdminRestrictions.AgentNodes that liveAgentsByNode includes
+	liveAgentsByNode map[string]int // number of live backends, by node name
 }
 
 // commitAgents updates the nodes whose agent has started or stopped. It reads only the EndpointSlices that changed.
@@ -21,7 +21,7 @@ func (j *joiner) commitAgents(e *model.Editor) {
 	if rec := j.services[j.Restrictions.AgentService]; rec != nil && rec.object != nil {
 		current = rec.slices
 	}
-	if slices.Equal(current, j.agents.slices) && j.agents.numStaticNodes == len(j.Restrictions.AgentNodes) {
+	if slices.Equal(current, j.agents.countedSlices) && j.agents.numStaticNodes == len(j.Restrictions.AgentNodes) {
 		return
 	}
 
@@ -30,18 +30,18 @@ func (j *joiner) commitAgents(e *model.Editor) {
 	for _, node := range j.Restrictions.AgentNodes[j.agents.numStaticNodes:] {
 		deltaByNode[node]++
 	}
-	countAgents(deltaByNode, j.agents.slices, current, -1)
-	countAgents(deltaByNode, current, j.agents.slices, +1)
+	countAgents(deltaByNode, j.agents.countedSlices, current, -1)
+	countAgents(deltaByNode, current, j.agents.countedSlices, +1)
 
 	for node, delta := range deltaByNode {
 		if delta == 0 {
 			continue
 		}
-		addCount(j.agents.liveByNode, node, delta)
-		e.SetAgent(node, j.agents.liveByNode[node] > 0)
+		addCount(j.agents.liveAgentsByNode, node, delta)
+		e.SetAgent(node, j.agents.liveAgentsByNode[node] > 0)
 	}
 
-	j.agents.slices = slices.Clone(current)
+	j.agents.countedSlices = slices.Clone(current)
 	j.agents.numStaticNodes = len(j.Restrictions.AgentNodes)
 }
 

@@ -18,9 +18,9 @@ func authHeadersConfigMap(ing *model.Ingress) model.ObjectName {
 	return model.ObjectName{}
 }
 
-// joinAuthHeaders adds the headers from the auth-proxy-set-headers ConfigMap to an Ingress's authentication requests.
+// addAuthRequestHeaders adds the headers from the auth-proxy-set-headers ConfigMap to an Ingress's authentication requests.
 // The authentication server may depend on them, so the Ingress fails closed if they are unusable, as in ingress-nginx.
-func (j *joiner) joinAuthHeaders(ing *model.Ingress) {
+func (j *joiner) addAuthRequestHeaders(ing *model.Ingress) {
 	name := authHeadersConfigMap(ing)
 	if name == (model.ObjectName{}) {
 		return
@@ -28,8 +28,8 @@ func (j *joiner) joinAuthHeaders(ing *model.Ingress) {
 
 	configMap := cmp.Or(j.IngressConfigMaps.byName[name], MissingHeadersConfigMap(name, nil))
 	headers, err := nginx.ParseAuthHeaders(configMap.data)
-	if configMap.missing {
-		err = errors.New(configMap.problem)
+	if configMap.isMissing {
+		err = errors.New(configMap.headersProblem)
 	}
 	if err != nil {
 		ing.FailClosed(fmt.Sprintf("%sauth-proxy-set-headers (ConfigMap %s: %v)", nginx.AnnotationPrefix, name, err))

@@ -78,8 +78,8 @@ func parsePEM[T any](text []byte, parse func(der []byte) (T, error)) ([]T, error
 	return parsed, nil
 }
 
-// joinTLS resolves the CAs with which an Ingress verifies its clients and its backends.
-func (j *joiner) joinTLS(ing *model.Ingress) {
+// resolveTLSVerification resolves the CAs with which an Ingress verifies its clients and its backends.
+func (j *joiner) resolveTLSVerification(ing *model.Ingress) {
 	if ing.Policy().TLS == nil {
 		return
 	}
@@ -89,10 +89,10 @@ func (j *joiner) joinTLS(ing *model.Ingress) {
 	ing.EditPolicy().TLS = &tlsPolicy
 
 	if tlsPolicy.ClientAuth != nil {
-		j.joinClientCAs(ing)
+		j.resolveClientCAs(ing)
 	}
 	if tlsPolicy.BackendTLS != nil {
-		j.joinBackendSecret(ing)
+		j.resolveBackendTLSSecret(ing)
 	}
 }
 
@@ -135,9 +135,9 @@ func failClosedForSecret(ing *model.Ingress, annotation string, secret model.Obj
 	ing.FailClosed(fmt.Sprintf("%s%s (Secret %s: %v)", nginx.AnnotationPrefix, annotation, secret, err))
 }
 
-// joinClientCAs resolves the CAs for client certificates (auth-tls-secret). If they are unusable, all hosts of the
+// resolveClientCAs resolves the CAs for client certificates (auth-tls-secret). If they are unusable, all hosts of the
 // Ingress fail closed.
-func (j *joiner) joinClientCAs(ing *model.Ingress) {
+func (j *joiner) resolveClientCAs(ing *model.Ingress) {
 	clientAuth := *ing.Policy().TLS.ClientAuth
 	ing.EditPolicy().TLS.ClientAuth = &clientAuth
 
@@ -150,8 +150,8 @@ func (j *joiner) joinClientCAs(ing *model.Ingress) {
 	}
 }
 
-// joinBackendSecret resolves the CAs and the client certificate for connections to backends (proxy-ssl-secret).
-func (j *joiner) joinBackendSecret(ing *model.Ingress) {
+// resolveBackendTLSSecret resolves the CAs and the client certificate for connections to backends (proxy-ssl-secret).
+func (j *joiner) resolveBackendTLSSecret(ing *model.Ingress) {
 	// Copies of the Ingress share the policy, so work on a copy.
 	backend := *ing.Policy().TLS.BackendTLS
 	ing.EditPolicy().TLS.BackendTLS = &backend

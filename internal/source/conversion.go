@@ -12,15 +12,15 @@ import (
 
 // Conversion is the result of converting one API object. Convert and Deleted return one.
 type Conversion[T any] struct {
-	name    model.ObjectName
-	value   T
-	usable  bool               // value is valid and should be stored
-	failure *conversionFailure // set if the object must be quarantined
-	err     error              // see Converted.Err
+	name     model.ObjectName
+	value    T
+	isUsable bool               // value is valid and should be stored
+	failure  *conversionFailure // set if the object must be quarantined
+	err      error              // see Converted.Err
 }
 
 // IsUsable implements Converted.
-func (c Conversion[T]) IsUsable() bool { return c.usable }
+func (c Conversion[T]) IsUsable() bool { return c.isUsable }
 
 // Err implements Converted.
 func (c Conversion[T]) Err() error { return c.err }
@@ -40,11 +40,11 @@ func Convert[O metav1.Object, T any](obj O, convert func(O) (T, bool)) Conversio
 	panicErr := guard.Run(func() {
 		err = CheckSize(obj)
 		if err == nil {
-			result.value, result.usable = convert(obj)
+			result.value, result.isUsable = convert(obj)
 		}
 	})
 	if panicErr != nil {
-		if eventObject(obj).Kind == "Secret" {
+		if eventObjectRef(obj).Kind == "Secret" {
 			panicErr.Value = "the message is left out, because it may quote the Secret"
 		}
 		err = panicError("read it", panicErr)
@@ -54,7 +54,7 @@ func Convert[O metav1.Object, T any](obj O, convert func(O) (T, bool)) Conversio
 		result.err = err
 		result.failure = &conversionFailure{
 			object:            obj,
-			QuarantinedObject: model.QuarantinedObject{Object: eventObject(obj), Failure: err.Error()},
+			QuarantinedObject: model.QuarantinedObject{Object: eventObjectRef(obj), Failure: err.Error()},
 		}
 	}
 	return result
@@ -68,8 +68,8 @@ func panicError(action string, p *guard.PanicError) error {
 // Deleted returns a Conversion that makes Store delete the named object.
 func Deleted[T any](name model.ObjectName) Conversion[T] { return Conversion[T]{name: name} }
 
-// eventObject returns the reference by which Events identify an API object.
-func eventObject(obj metav1.Object) model.ConfigObject {
+// eventObjectRef returns the reference by which Events identify an API object.
+func eventObjectRef(obj metav1.Object) model.ConfigObject {
 	kind := kindName(obj)
 	ref := model.ConfigObject{
 		APIVersion: apiVersionForKind(kind),
@@ -104,7 +104,7 @@ func Store[T any](b *Batch, objects *Objects[T], c Conversion[T]) {
 	} else {
 		last, hasLast := objects.byName[c.name]
 		entry := c.failure.QuarantinedObject
-		c.value, c.usable, entry.Fallback = conversionFallback(c.failure.object, last, hasLast)
+		c.value, c.isUsable, entry.Fallback = conversionFallback(c.failure.object, last, hasLast)
 
 		if b.quarantined[objects] == nil {
 			b.quarantined[objects] = map[model.ObjectName]model.QuarantinedObject{}
@@ -112,7 +112,7 @@ func Store[T any](b *Batch, objects *Objects[T], c Conversion[T]) {
 		b.quarantined[objects][c.name] = entry
 	}
 
-	if c.usable {
+	if c.isUsable {
 		objects.Set(c.value)
 	} else {
 		objects.Delete(c.name)
@@ -128,9 +128,9 @@ func StoreAll[T any](b *Batch, objects *Objects[T], conversions []Conversion[T])
 		if c.failure != nil {
 			// Store quarantines the object and stores its fallback, if there is one. Keep that fallback in the new list.
 			Store(b, objects, c)
-			c.value, c.usable = objects.byName[c.name]
+			c.value, c.isUsable = objects.byName[c.name]
 		}
-		if c.usable {
+		if c.isUsable {
 			values = append(values, c.value)
 		}
 	}

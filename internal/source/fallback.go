@@ -74,15 +74,15 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		global := nginx.ParseConfigMap(name, nil)
 		global.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}
 		global.FailClosed.All = global.AccessControlKeys
-		return &NginxConfigMap{Name: name, labels: obj.GetLabels(), global: global}, fallbackCloseClass
+		return &NginxConfigMap{Name: name, labels: obj.GetLabels(), parsed: global}, fallbackCloseClass
 	case *metallb.PoolConfig: // package metallb keeps the last valid version of an object that has an error
 		return &metallb.PoolConfig{Name: name, UID: string(obj.GetUID()), Err: errQuarantined}, description
 	case *metallb.PoolObject:
-		return metallb.InvalidPool(eventObject(obj), errQuarantined), description
+		return metallb.InvalidPool(eventObjectRef(obj), errQuarantined), description
 	case *metallb.AdvertisementObject:
-		return metallb.InvalidAdvertisement(eventObject(obj), errQuarantined), description
+		return metallb.InvalidAdvertisement(eventObjectRef(obj), errQuarantined), description
 	case *metallb.BGPObject:
-		return metallb.InvalidBGPObject(eventObject(obj), errQuarantined), description
+		return metallb.InvalidBGPObject(eventObjectRef(obj), errQuarantined), description
 	case *SecretObject:
 		if !hasLast {
 			return MissingSecret(name, errQuarantined), description
@@ -196,9 +196,9 @@ type fallback struct {
 	description string
 }
 
-// planFallbacks returns the candidate replacements for a snapshot part whose planning panics, best first. lastGood
+// fallbacksForPart returns the candidate replacements for a snapshot part whose planning panics, best first. lastGood
 // contains the part's last good version, if there is one.
-func planFallbacks(part model.SnapshotPart, newest, lastGood *model.Snapshot) []fallback {
+func fallbacksForPart(part model.SnapshotPart, newest, lastGood *model.Snapshot) []fallback {
 	useService := func(svc *model.Service, description string) fallback {
 		return fallback{apply: func(e *model.Editor) { e.SetService(svc) }, description: description}
 	}

@@ -43,7 +43,7 @@ func newGatewayObjects() GatewayObjects {
 	byKind := GatewayObjects{}
 	for _, kind := range gateway.AllKinds() {
 		objects := newObjects(func(o *gateway.Object) model.ObjectName { return o.Ref.ObjectName })
-		objects.listed = true
+		objects.isListed = true
 		byKind[kind.Name] = &objects
 	}
 	return byKind
@@ -52,7 +52,7 @@ func newGatewayObjects() GatewayObjects {
 // RequireInitialList keeps all Gateway API objects out of snapshots until every kind has been listed.
 func (g GatewayObjects) RequireInitialList() {
 	for _, objects := range g {
-		objects.listed = false
+		objects.isListed = false
 	}
 }
 
@@ -138,14 +138,14 @@ func invalidateAll[T any](graph *gateway.Graph, kind string, changed map[model.O
 // Secrets have been listed.
 func (j *joiner) commitGateways(out *model.GatewayAPI) {
 	for _, objects := range j.GatewayAPI {
-		if !objects.listed || !j.Secrets.listed {
+		if !objects.isListed || !j.Secrets.isListed {
 			return
 		}
 	}
 
 	var forbiddenKinds []string
 	for kind, objects := range j.GatewayAPI {
-		if objects.forbidden {
+		if objects.isForbidden {
 			forbiddenKinds = append(forbiddenKinds, kind)
 		}
 		if len(objects.changed) == 0 {
@@ -158,7 +158,7 @@ func (j *joiner) commitGateways(out *model.GatewayAPI) {
 	slices.Sort(forbiddenKinds)
 	j.gateways.SetUnreadableKinds(forbiddenKinds)
 
-	j.gateways.Commit(j.gatewayCluster(), out)
+	j.gateways.Commit(j.gatewayLookups(), out)
 
 	// The initial sync is complete once every referenced ConfigMap has been loaded.
 	if !out.Synced {
@@ -171,8 +171,8 @@ func (j *joiner) commitGateways(out *model.GatewayAPI) {
 	}
 }
 
-// gatewayCluster returns the functions with which package gateway looks up objects outside the Gateway API.
-func (j *joiner) gatewayCluster() gateway.Cluster {
+// gatewayLookups returns the functions with which package gateway looks up objects outside the Gateway API.
+func (j *joiner) gatewayLookups() gateway.Cluster {
 	return gateway.Cluster{
 		Class:       j.Restrictions.GatewayClass,
 		TakeOverAll: j.Restrictions.TakeOverAll,
@@ -223,8 +223,8 @@ func (j *joiner) hasProxyEndpoint(service model.ServiceName, port uint16) bool {
 	return false
 }
 
-// gatewayEventObject returns the reference by which Events identify a Gateway API object.
-func gatewayEventObject(meta *model.ObjectMeta) model.ConfigObject {
+// gatewayEventRef returns the reference by which Events identify a Gateway API object.
+func gatewayEventRef(meta *model.ObjectMeta) model.ConfigObject {
 	return model.ConfigObject{
 		APIVersion: model.GatewayGroup + "/v1",
 		Kind:       meta.Ref.Kind,

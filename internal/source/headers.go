@@ -15,24 +15,24 @@ import (
 
 // HeadersObject is a ConfigMap that an Ingress or an ingress class refers to. Most of these contain HTTP headers.
 type HeadersObject struct {
-	Name    model.ObjectName
-	headers []model.Header
-	problem string // why some or all headers are missing
+	Name           model.ObjectName
+	headers        []model.Header
+	headersProblem string // why some or all headers are missing
 
 	data              map[string]string // the raw data, for settings that parse it themselves
 	binaryDataProblem string            // why the ConfigMap cannot be used as parameters
-	missing           bool
-	forbidden         bool // the ConfigMap is missing because minato cannot read it
+	isMissing         bool
+	isForbidden       bool // the ConfigMap is missing because minato cannot read it
 }
 
 // MissingHeadersConfigMap returns a placeholder for an unavailable ConfigMap. readErr says why minato cannot read the
 // ConfigMap, and is nil if the ConfigMap does not exist.
 func MissingHeadersConfigMap(name model.ObjectName, readErr error) *HeadersObject {
 	return &HeadersObject{
-		Name:      name,
-		problem:   missingReason(readErr, reasonNoConfigMap),
-		missing:   true,
-		forbidden: readErr != nil,
+		Name:           name,
+		headersProblem: missingReason(readErr, reasonNoConfigMap),
+		isMissing:      true,
+		isForbidden:    readErr != nil,
 	}
 }
 
@@ -54,7 +54,7 @@ func ConvertHeadersConfigMap(configMap *corev1.ConfigMap) *HeadersObject {
 	}
 
 	if len(unusable) > 0 {
-		out.problem = "these keys and their values are not headers: " + strings.Join(unusable, ", ")
+		out.headersProblem = "these keys and their values are not headers: " + strings.Join(unusable, ", ")
 	}
 	return out
 }
@@ -65,7 +65,7 @@ func HeaderConfigMapRefs(ing *model.Ingress) []model.ObjectName {
 	if ing == nil {
 		return nil
 	}
-	return validRefs(ing, ing.Policy().HeadersConfigMap, authHeadersConfigMap(ing))
+	return validRefsIfServed(ing, ing.Policy().HeadersConfigMap, authHeadersConfigMap(ing))
 }
 
 // standardHeaders lists patterns of well-known response headers, whose values are never secret. A ConfigMap may also
@@ -75,9 +75,9 @@ const standardHeaders = "access-control-* cache-control clear-site-data content-
 	"reporting-endpoints strict-transport-security timing-allow-origin x-content-type-options x-dns-prefetch-control " +
 	"x-download-options x-frame-options x-permitted-cross-domain-policies x-robots-tag x-ua-compatible x-xss-protection"
 
-// joinHeaders adds the response headers from the ConfigMap that an Ingress refers to. From a ConfigMap in another
+// addResponseHeaders adds the response headers from the ConfigMap that an Ingress refers to. From a ConfigMap in another
 // namespace it takes only standardHeaders, so that the Ingress cannot leak the rest of its content.
-func (j *joiner) joinHeaders(ing *model.Ingress) {
+func (j *joiner) addResponseHeaders(ing *model.Ingress) {
 	name := ing.Policy().HeadersConfigMap
 	if name == (model.ObjectName{}) {
 		return
@@ -85,7 +85,7 @@ func (j *joiner) joinHeaders(ing *model.Ingress) {
 
 	configMap := cmp.Or(j.IngressConfigMaps.byName[name], MissingHeadersConfigMap(name, nil))
 	headers := configMap.headers
-	problem := configMap.problem
+	problem := configMap.headersProblem
 	if name.Namespace != ing.Name.Namespace {
 		headers = slices.DeleteFunc(slices.Clone(headers), func(h model.Header) bool {
 			return !ingress.MatchesAny(standardHeaders, strings.ToLower(h.Name))

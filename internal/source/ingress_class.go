@@ -50,8 +50,8 @@ func (j *joiner) lookupConfigMap(name model.ObjectName) (data map[string]string,
 		return nil, "", false // not an error yet; no request is served until the ConfigMap is loaded
 	case configMap == nil:
 		return nil, reasonNoConfigMap, false
-	case configMap.missing:
-		return nil, configMap.problem, configMap.forbidden
+	case configMap.isMissing:
+		return nil, configMap.headersProblem, configMap.isForbidden
 	default:
 		return configMap.data, "", false
 	}
@@ -111,8 +111,8 @@ func (j *joiner) classRefsLoaded() bool {
 	return true
 }
 
-// defaultClass returns the taken-over class that serves Ingresses without a class, or "" if there is none.
-func (j *joiner) defaultClass() string {
+// classForClasslessIngresses returns the taken-over class that serves Ingresses without a class, or "" if there is none.
+func (j *joiner) classForClasslessIngresses() string {
 	for _, config := range j.takenOverConfigs() {
 		if config.Flags.WatchWithoutClass {
 			return config.Class

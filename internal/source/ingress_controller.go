@@ -21,9 +21,9 @@ import (
 // ConfigMap can send the headers of all requests to a server of their choice. It is therefore trusted only in a
 // namespace that an administrator has chosen.
 
-// standardConfigMap is the controller ConfigMap that ingress-nginx's manifests create. Its Helm chart uses the same
+// standardNginxConfigMap is the controller ConfigMap that ingress-nginx's manifests create. Its Helm chart uses the same
 // name when installed as documented.
-var standardConfigMap = model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}
+var standardNginxConfigMap = model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}
 
 const (
 	helmInstanceLabel       = "app.kubernetes.io/instance"
@@ -34,8 +34,8 @@ const (
 
 // defaultConfigMapQueries find the controller ConfigMap in common installations of ingress-nginx.
 var defaultConfigMapQueries = []Query{
-	{Namespace: standardConfigMap.Namespace},
-	{Name: standardConfigMap.Name},
+	{Namespace: standardNginxConfigMap.Namespace},
+	{Name: standardNginxConfigMap.Name},
 	{Labels: "app.kubernetes.io/name=ingress-nginx"},
 	{Labels: "app.kubernetes.io/component=controller"}, // renamed charts, such as RKE2's
 	{Namespace: "ingress", Name: "nginx-load-balancer-microk8s-conf"},
@@ -77,38 +77,38 @@ func (r AdminRestrictions) configMapQueries(class string) []Query {
 type NginxConfigMap struct {
 	Name            model.ObjectName
 	labels          map[string]string
-	global          *nginx.GlobalConfig
+	parsed          *nginx.GlobalConfig
 	forbiddenReason string // the API's error, if this is the placeholder for a forbidden list
 }
 
 // ConvertNginxConfigMap parses a ConfigMap as the configuration of ingress-nginx. It is pure.
 func ConvertNginxConfigMap(configMap *corev1.ConfigMap) *NginxConfigMap {
 	name := model.NameOf(configMap)
-	return &NginxConfigMap{Name: name, labels: configMap.Labels, global: nginx.ParseConfigMap(name, configMap.Data)}
+	return &NginxConfigMap{Name: name, labels: configMap.Labels, parsed: nginx.ParseConfigMap(name, configMap.Data)}
 }
 
 // controllerState tracks the configuration of the controllers whose classes are taken over.
 type controllerState struct {
-	lists           map[Query]*Objects[*NginxConfigMap]
-	synced          bool                        // all lists have been read
-	byClass         map[string]controllerConfig // cached until a list or a class changes
-	previousByClass map[string]controllerConfig // byClass before the last change
-	// lastGlobalByClass keeps the settings of a ConfigMap after it is deleted, as ingress-nginx does.
-	lastGlobalByClass map[string]*nginx.GlobalConfig
+	configMapsByQuery map[Query]*Objects[*NginxConfigMap]
+	allListed         bool                        // all lists have been read
+	byClass           map[string]controllerConfig // cached until a list or a class changes
+	previousByClass   map[string]controllerConfig // byClass before the last change
+	// lastConfigMapByClass keeps the settings of a ConfigMap after it is deleted, as ingress-nginx does.
+	lastConfigMapByClass map[string]*nginx.GlobalConfig
 }
 
 // controllerConfig is the configuration that was found for one taken-over class.
 type controllerConfig struct {
-	global *nginx.GlobalConfig // the parsed ConfigMap; nil if the class has none
+	configMap *nginx.GlobalConfig // the parsed ConfigMap; nil if the class has none
 	// settings combines global with the flags and defaults of the class. It is nil until the ConfigMaps have been read.
-	settings      *nginx.GlobalConfig
-	unknownReason string // why the settings cannot be determined, and how to fix that
-	warning       string
+	settings         *nginx.GlobalConfig
+	failClosedReason string // why the settings cannot be determined, and how to fix that
+	warning          string
 }
 
 // NginxConfigMaps returns the ConfigMaps that match q, which is one of AdminRestrictions.NginxConfigMapQueries.
 func (b *Batch) NginxConfigMaps(q Query) *Objects[*NginxConfigMap] {
-	lists := b.controllers.lists
+	lists := b.controllers.configMapsByQuery
 	if lists[q] == nil {
 		lists[q] = new(newObjects(func(m *NginxConfigMap) model.ObjectName { return m.Name }))
 	}
@@ -123,26 +123,26 @@ func forbiddenNginxConfigMap(_ model.ObjectName, readErr error) *NginxConfigMap 
 // nginxConfigMapsListed reports whether every query for controller ConfigMaps has returned its initial list.
 func (j *joiner) nginxConfigMapsListed() bool {
 	for _, q := range j.Restrictions.NginxConfigMapQueries() {
-		if !j.NginxConfigMaps(q).listed {
+		if !j.NginxConfigMaps(q).isListed {
 			return false
 		}
 	}
 	return true
 }
 
-// refreshControllers updates the settings of the taken-over classes, and reports whether any of them changed. The
+// refreshTakenOverSettings updates the settings of the taken-over classes, and reports whether any of them changed. The
 // arguments report whether an IngressClass, a ConfigMap or a Secret has changed.
-func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChanged func(model.ObjectName) bool) bool {
+func (j *joiner) refreshTakenOverSettings(classChanged, configMapChanged, secretChanged func(model.ObjectName) bool) bool {
 	state := &j.controllers
 	cacheOutdated := state.invalidateSettings(classChanged, configMapChanged, secretChanged)
 
 	var changed bool
-	if !state.synced && j.nginxConfigMapsListed() {
-		state.synced = true
+	if !state.allListed && j.nginxConfigMapsListed() {
+		state.allListed = true
 		changed = true
 	}
 
-	for _, list := range state.lists {
+	for _, list := range state.configMapsByQuery {
 		if len(list.changed) > 0 {
 			cacheOutdated = true
 		}
@@ -162,11 +162,11 @@ func (j *joiner) refreshControllers(classChanged, configMapChanged, secretChange
 		}
 	}
 	// A change matters only if some class is taken over.
-	return changed && (len(state.lists) > 0 || j.Restrictions.TakeOverClass != "")
+	return changed && (len(state.configMapsByQuery) > 0 || j.Restrictions.TakeOverClass != "")
 }
 
-// joinController applies the settings of a taken-over controller, including its access control, to an Ingress.
-func (j *joiner) joinController(ing *model.Ingress) {
+// applyTakenOverSettings applies the settings of a taken-over controller, including its access control, to an Ingress.
+func (j *joiner) applyTakenOverSettings(ing *model.Ingress) {
 	controller := j.controllerForClass(ing.Class)
 	// SpecClassName is set only if it differs from the class annotation.
 	specClass := j.IngressClasses.byName[model.ObjectName{Name: ing.SpecClassName}]
@@ -183,9 +183,9 @@ func (j *joiner) joinController(ing *model.Ingress) {
 	if controller.warning != "" {
 		ing.Findings.Add(model.ConfigMapUnusable.Findingf("%s", controller.warning))
 	}
-	if controller.unknownReason != "" {
+	if controller.failClosedReason != "" {
 		// Setting a reason makes the Ingress fail closed.
-		ing.EditProtection().ConfigMapReasons = []string{controller.unknownReason}
+		ing.EditProtection().ConfigMapReasons = []string{controller.failClosedReason}
 	}
 	if controller.settings == nil {
 		return
@@ -210,8 +210,8 @@ func (c controllerConfig) applyAccessControl(ing *model.Ingress) {
 	}
 
 	origin := "its class"
-	if c.global != nil {
-		origin = "ConfigMap " + c.global.ConfigMap.String()
+	if c.configMap != nil {
+		origin = "ConfigMap " + c.configMap.ConfigMap.String()
 	}
 	reason := fmt.Sprintf("minato cannot give the protection that these keys of %s ask for: %s; remove them if "+
 		"everybody may have access", origin, strings.Join(unsupportedKeys, ", "))
@@ -242,7 +242,7 @@ func (j *joiner) controllerForConflictingClasses(annotationClass, specClass stri
 	conflict := fmt.Sprintf("annotation %s names class %q, but ingress-nginx follows spec.ingressClassName %q",
 		ingress.ClassAnnotation, annotationClass, specClass)
 	if !j.Restrictions.TakeOverAll && !j.Restrictions.TakesOver(specClass) {
-		return controllerConfig{unknownReason: conflict + ", which is not taken over; remove one of the two"}
+		return controllerConfig{failClosedReason: conflict + ", which is not taken over; remove one of the two"}
 	}
 
 	config := j.controllerForClass(specClass)
@@ -255,20 +255,20 @@ func (j *joiner) controllerForConflictingClasses(annotationClass, specClass stri
 // controllerForClass returns the configuration of a taken-over class, and caches it.
 func (j *joiner) controllerForClass(class string) controllerConfig {
 	state := &j.controllers
-	if !state.synced {
-		return controllerConfig{unknownReason: "the ConfigMap of ingress-nginx has not been read yet"}
+	if !state.allListed {
+		return controllerConfig{failClosedReason: "the ConfigMap of ingress-nginx has not been read yet"}
 	}
 	if config, ok := state.byClass[class]; ok {
 		return config
 	}
 
-	config := j.findController(class)
-	// Reuse the settings if the ConfigMap is the same. refreshControllers detects changes by comparing these pointers.
+	config := j.findControllerConfig(class)
+	// Reuse the settings if the ConfigMap is the same. refreshTakenOverSettings detects changes by comparing these pointers.
 	previous := state.previousByClass[class]
-	if previous.settings != nil && previous.global == config.global {
+	if previous.settings != nil && previous.configMap == config.configMap {
 		config.settings = previous.settings
 	} else {
-		config.settings = j.buildClassSettings(class, config.global)
+		config.settings = j.buildClassSettings(class, config.configMap)
 	}
 
 	if state.byClass == nil {
@@ -276,14 +276,14 @@ func (j *joiner) controllerForClass(class string) controllerConfig {
 	}
 	state.byClass[class] = config
 	// Remember the ConfigMap, so that its protection stays if it is deleted.
-	if config.unknownReason == "" {
-		state.lastGlobalByClass[class] = config.global
+	if config.failClosedReason == "" {
+		state.lastConfigMapByClass[class] = config.configMap
 	}
 	return config
 }
 
-// findController finds the ConfigMap of a taken-over class. It leaves the settings field of the result unset.
-func (j *joiner) findController(class string) controllerConfig {
+// findControllerConfig finds the ConfigMap of a taken-over class. It leaves the settings field of the result unset.
+func (j *joiner) findControllerConfig(class string) controllerConfig {
 	candidates := map[model.ObjectName]*NginxConfigMap{}
 	for _, q := range j.Restrictions.configMapQueries(class) {
 		maps.Copy(candidates, j.NginxConfigMaps(q).byName)
@@ -295,31 +295,31 @@ func (j *joiner) findController(class string) controllerConfig {
 			return controllerConfig{warning: "the ConfigMap of ingress-nginx may protect or close this Ingress, but it " +
 				"cannot be read: " + placeholder.forbiddenReason}
 		}
-		return controllerConfig{unknownReason: fmt.Sprintf("minato may not read the ConfigMap of ingress-nginx, which "+
+		return controllerConfig{failClosedReason: fmt.Sprintf("minato may not read the ConfigMap of ingress-nginx, which "+
 			"may ask for protection (%s); allow it, or %s", placeholder.forbiddenReason, configMapFlagHint)}
 	}
 
 	// Use the ConfigMap that --take-over-configmap names. Without that flag, guess among the candidates.
-	last := j.controllers.lastGlobalByClass[class]
+	last := j.controllers.lastConfigMapByClass[class]
 	name, configured := j.Restrictions.ClassConfigMap(class)
 	var config controllerConfig
 	if configMap := candidates[name]; configMap != nil {
-		config.global = configMap.global
+		config.configMap = configMap.parsed
 	} else if !configured {
 		config = chooseConfigMap(class, j.IngressClasses.byName[model.ObjectName{Name: class}], candidates, last)
 	}
-	if config.global != nil || config.unknownReason != "" {
+	if config.configMap != nil || config.failClosedReason != "" {
 		return config
 	}
 
 	// No ConfigMap was found. That is a problem if the last one restricted access, or if the flag names one.
 	switch {
 	case last != nil && len(last.AccessControlKeys) > 0 && candidates[last.ConfigMap] == nil:
-		config.global = last
+		config.configMap = last
 		config.warning = fmt.Sprintf("ConfigMap %s of ingress-nginx is gone, and its protection (%s) "+
 			"lasts only until minato restarts; create it again", last.ConfigMap, strings.Join(last.AccessControlKeys, ", "))
 	case name != (model.ObjectName{}):
-		config.unknownReason = fmt.Sprintf("there is no ConfigMap %s, which --take-over-configmap names; create it, or "+
+		config.failClosedReason = fmt.Sprintf("there is no ConfigMap %s, which --take-over-configmap names; create it, or "+
 			"give that flag the value none", name)
 	}
 	return config
@@ -357,10 +357,10 @@ func chooseConfigMap(
 
 	switch {
 	case len(ambiguous) > 0:
-		return controllerConfig{unknownReason: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s "+
+		return controllerConfig{failClosedReason: fmt.Sprintf("minato cannot tell whether the protection in ConfigMap %s "+
 			"is for class %q; %s", ingress.SummarizeNames(ambiguous), className, configMapFlagHint)}
 	case len(trusted) > 0:
-		return controllerConfig{global: trusted[0]}
+		return controllerConfig{configMap: trusted[0]}
 	}
 	return controllerConfig{}
 }
@@ -383,18 +383,18 @@ func classifyConfigMaps(
 		release := configMap.labels[helmInstanceLabel]
 		switch {
 		case class.releaseName != "" && release != "" && release != class.releaseName:
-			otherReleases = append(otherReleases, configMap.global)
+			otherReleases = append(otherReleases, configMap.parsed)
 		case name.Namespace == class.releaseNamespace: // in the namespace of the class's Helm release
-			exactMatches = append(exactMatches, configMap.global)
+			exactMatches = append(exactMatches, configMap.parsed)
 		case class.releaseNamespace != "": // outside that namespace
-			uncertain = append(uncertain, configMap.global)
-		case last != nil && name == last.ConfigMap, isStandardClass && name == standardConfigMap:
-			exactMatches = append(exactMatches, configMap.global)
-		case name.Namespace == standardConfigMap.Namespace, name.Namespace == "kube-system":
+			uncertain = append(uncertain, configMap.parsed)
+		case last != nil && name == last.ConfigMap, isStandardClass && name == standardNginxConfigMap:
+			exactMatches = append(exactMatches, configMap.parsed)
+		case name.Namespace == standardNginxConfigMap.Namespace, name.Namespace == "kube-system":
 			// These namespaces are assumed to belong to an administrator.
-			trusted = append(trusted, configMap.global)
+			trusted = append(trusted, configMap.parsed)
 		default:
-			uncertain = append(uncertain, configMap.global)
+			uncertain = append(uncertain, configMap.parsed)
 		}
 	}
 
@@ -420,6 +420,6 @@ func (m *NginxConfigMap) looksLikeControllerConfig() bool {
 	if !strings.Contains(fmt.Sprint(m.Name, m.labels), "nginx") {
 		return false
 	}
-	hasSecurityKeys := len(m.global.AccessControlKeys)+len(m.global.ClientIPKeys) > 0
+	hasSecurityKeys := len(m.parsed.AccessControlKeys)+len(m.parsed.ClientIPKeys) > 0
 	return hasSecurityKeys || strings.HasSuffix(m.Name.Name, "controller")
 }

@@ -60,9 +60,9 @@ func (r AdminRestrictions) dedicatedAddressHint(class string) string {
 	return fmt.Sprintf("run pods with --ingress-class %s --take-over-class %[1]s", class)
 }
 
-// placeIngress assigns a taken-over Ingress to the address of its class. The Ingress fails closed if its allowlist or
+// assignClassAddress assigns a taken-over Ingress to the address of its class. The Ingress fails closed if its allowlist or
 // denylist would see the address of a load balancer instead of the client's.
-func (r AdminRestrictions) placeIngress(ing *model.Ingress) {
+func (r AdminRestrictions) assignClassAddress(ing *model.Ingress) {
 	class := ing.Class
 	if ing.TakenOverConfig != nil {
 		class = ing.TakenOverConfig.Class

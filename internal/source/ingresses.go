@@ -14,7 +14,7 @@ import (
 // commitIngresses writes the changed Ingresses to e. It does nothing until the Ingresses, IngressClasses and Secrets
 // have all been listed.
 func (j *joiner) commitIngresses(e *model.Editor) {
-	if !j.Ingresses.listed || !j.IngressClasses.listed || !j.Secrets.listed {
+	if !j.Ingresses.isListed || !j.IngressClasses.isListed || !j.Secrets.isListed {
 		return
 	}
 
@@ -22,7 +22,7 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 	for name := range j.takeStaleIngresses() {
 		ing := j.Ingresses.byName[name]
 		if ing != nil {
-			ing = j.joinOrFailClosed(ing)
+			ing = j.joinIngressOrFailClosed(ing)
 			e.SetIngress(ing)
 		} else {
 			e.DeleteIngress(name)
@@ -61,22 +61,22 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 			maps.Copy(stale, j.takenOverRefs.refs[reference{kind, name}])
 		}
 	}
-	addReferrers(refClass, maps.Keys(classes))
+	addReferrers(refIngressClass, maps.Keys(classes))
 	addReferrers(refCertificate, maps.Keys(secrets))
-	addReferrers(refPasswords, maps.Keys(passwords))
-	addReferrers(refHeaders, maps.Keys(configMaps))
+	addReferrers(refPasswordSecret, maps.Keys(passwords))
+	addReferrers(refHeadersConfigMap, maps.Keys(configMaps))
 
 	// The parameters of a class come from a ConfigMap, so a change of either kind can alter them.
 	if len(classes)+len(configMaps) > 0 {
-		changedClasses := j.refreshParameters()
-		addReferrers(refClass, slices.Values(changedClasses))
+		changedClasses := j.refreshClassParameters()
+		addReferrers(refIngressClass, slices.Values(changedClasses))
 	}
 	if _, changed := secrets[j.Restrictions.DefaultCertificate]; changed {
 		maps.Copy(stale, j.ingressRefs[reference{kind: refDefaultCertificate}])
 	}
 
 	// The settings of a taken-over controller rarely change, so simply join all Ingresses that may use them again.
-	controllersChanged := j.refreshControllers(hasKey(classes), hasKey(configMaps), hasKey(secrets))
+	controllersChanged := j.refreshTakenOverSettings(hasKey(classes), hasKey(configMaps), hasKey(secrets))
 	if controllersChanged {
 		j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindUDPServices})
 		for name, ing := range j.Ingresses.byName {
@@ -116,9 +116,9 @@ func (j *joiner) defaultCertificate() (cert *model.Certificate, problem string) 
 	return secret.Certificate, ""
 }
 
-// validRefs filters the names that an Ingress refers to, dropping any that are not valid object names. It returns nil
+// validRefsIfServed filters the names that an Ingress refers to, dropping any that are not valid object names. It returns nil
 // if the Ingress is not served.
-func validRefs(ing *model.Ingress, names ...model.ObjectName) []model.ObjectName {
+func validRefsIfServed(ing *model.Ingress, names ...model.ObjectName) []model.ObjectName {
 	if !ing.Served {
 		return nil
 	}
@@ -129,12 +129,12 @@ func validRefs(ing *model.Ingress, names ...model.ObjectName) []model.ObjectName
 // loaded. Until then, Ingresses with basic authentication fail closed, responses lack headers, and some hosts have the
 // wrong certificate.
 func (j *joiner) ingressRefsLoaded() bool {
-	if !j.controllers.synced || !j.classRefsLoaded() || !j.NamedSecrets.allLoaded(j.Restrictions.DefaultSecretRefs()) {
+	if !j.controllers.allListed || !j.classRefsLoaded() || !j.NamedSecrets.allLoaded(j.Restrictions.DefaultSecretRefs()) {
 		return false
 	}
 
 	for _, ing := range j.Ingresses.byName {
-		joined := j.joinOrFailClosed(ing)
+		joined := j.joinIngressOrFailClosed(ing)
 		loaded := j.NamedSecrets.allLoaded(CertificateSecretRefs(joined)) &&
 			j.PasswordSecrets.allLoaded(PasswordSecretRefs(joined)) &&
 			j.IngressConfigMaps.allLoaded(HeaderConfigMapRefs(joined))
@@ -151,7 +151,7 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	out := *ing
 	out.SharesHosts = j.Restrictions.ShareHosts
 	if ing.Class == "" {
-		out.Class = j.defaultClass()
+		out.Class = j.classForClasslessIngresses()
 	}
 
 	// minato serves its own classes, and the classes that it has taken over from another controller.
@@ -167,10 +167,10 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 
 	out.TLS = slices.Clone(ing.TLS)
 	if out.TakenOver && isForeignClass {
-		j.joinController(&out)
-		j.Restrictions.placeIngress(&out)
+		j.applyTakenOverSettings(&out)
+		j.Restrictions.assignClassAddress(&out)
 	}
-	j.joinParameters(&out)
+	j.applyClassParameters(&out)
 
 	// The flags of the taken-over controller may exclude this Ingress.
 	if reason := exclusionReason(&out); reason != "" {
@@ -183,16 +183,16 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	out.NoExternalNames = j.Restrictions.NoExternalNames ||
 		(out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames)
 	j.restrictPassthrough(&out)
-	j.joinTLS(&out)
+	j.resolveTLSVerification(&out)
 	// The remaining steps read Secrets and ConfigMaps, which TakeOverAll does not resolve.
 	if j.Restrictions.TakeOverAll {
 		return &out
 	}
 
-	j.joinPasswords(&out)
-	j.joinHeaders(&out)
-	j.joinAuthHeaders(&out)
-	j.joinCertificates(&out)
+	j.resolveBasicAuthUsers(&out)
+	j.addResponseHeaders(&out)
+	j.addAuthRequestHeaders(&out)
+	j.resolveCertificates(&out)
 	return &out
 }
 
@@ -215,8 +215,8 @@ func (j *joiner) restrictPassthrough(ing *model.Ingress) {
 		"the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough), so TLS ends at the proxy"))
 }
 
-// joinCertificates resolves the Secrets in spec.tls of an Ingress, and warns about certificates that cannot be used.
-func (j *joiner) joinCertificates(ing *model.Ingress) {
+// resolveCertificates resolves the Secrets in spec.tls of an Ingress, and warns about certificates that cannot be used.
+func (j *joiner) resolveCertificates(ing *model.Ingress) {
 	usesDefaultCert := func(t model.IngressTLS) bool { return t.Secret == "" }
 	if problem := j.defaultCertProblem(ing); problem != "" && slices.ContainsFunc(ing.TLS, usesDefaultCert) {
 		ing.Findings.Add(model.SecretUnusable.Sharedf("%s", problem))
@@ -288,7 +288,7 @@ func CertificateSecretRefs(ing *model.Ingress) []model.ObjectName {
 			names = append(names, model.ObjectName{Namespace: ing.Name.Namespace, Name: entry.Secret})
 		}
 	}
-	return validRefs(ing, names...)
+	return validRefsIfServed(ing, names...)
 }
 
 // servesClass reports whether this process serves the named IngressClass, given that its controller is minato.

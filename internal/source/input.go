@@ -106,7 +106,7 @@ func (c converter[T]) StoreResponse(b *Batch, name model.ObjectName, objects []C
 	case byName && len(objects) > 0:
 		c.Store(b, objects[0])
 	case byName: // the object is missing or forbidden
-		c.Store(b, Conversion[T]{name: name, value: c.placeholder(name, readErr), usable: true})
+		c.Store(b, Conversion[T]{name: name, value: c.placeholder(name, readErr), isUsable: true})
 	case readErr != nil && c.placeholder != nil: // the list is forbidden
 		c.objectsIn(b).Replace([]T{c.placeholder(name, readErr)})
 	default:

@@ -24,13 +24,13 @@ func (b *Builder) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 		lastGood = model.EmptySnapshot()
 	}
 
-	safe := b.quarantine.admitChanges(trial, lastGood.WithoutDeadNodes(), current)
+	safe := b.quarantine.quarantineBadChanges(trial, lastGood.WithoutDeadNodes(), current)
 	b.publish(safe)
 }
 
 // Isolate is like Builder.Isolate, but the snapshots that plan receives include the peers of this view.
 func (v *NodeView) Isolate(lastGood *model.Snapshot, plan model.Planner) {
-	v.builder.Isolate(lastGood, withPeers(plan, v.node, v.Current().Peers, model.EmptySnapshot()))
+	v.builder.Isolate(lastGood, withPeers(plan, v.nodeName, v.Current().Peers, model.EmptySnapshot()))
 }
 
 // withPeers wraps plan so that every snapshot first gets peers, and the nodes that are dead from the viewpoint of node.
@@ -63,10 +63,10 @@ type quarantinedPart struct {
 	objects  []model.QuarantinedObject
 }
 
-// admitChanges applies the changes from lastGood to next, and quarantines the parts that fail the trial. It returns
+// quarantineBadChanges applies the changes from lastGood to next, and quarantines the parts that fail the trial. It returns
 // next with fallbacks for those parts. It bisects the changes, so it also finds an object that panics only in
 // combination with another one.
-func (q quarantine) admitChanges(trial *planTrial, lastGood, next *model.Snapshot) *model.Snapshot {
+func (q quarantine) quarantineBadChanges(trial *planTrial, lastGood, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(lastGood, next)
 	// Start from next with all changes undone. bisect then adds them back, and halves any group that panics.
 	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(lastGood, changed...) })
@@ -107,7 +107,7 @@ func (q quarantine) quarantinePart(
 
 	result := lastGood
 	description := describeDefaultFallback(hasLastGood)
-	for _, fallback := range planFallbacks(part, next, lastGood) {
+	for _, fallback := range fallbacksForPart(part, next, lastGood) {
 		candidate := lastGood.Edit(fallback.apply)
 		if trial.passes(candidate) {
 			result = candidate
@@ -153,7 +153,7 @@ func (q quarantine) applyFallbacks(published, previous, next *model.Snapshot) *m
 
 	// A released part that still panics is quarantined again here.
 	for trial := range trials {
-		next = q.admitChanges(trial, lastGood, next)
+		next = q.quarantineBadChanges(trial, lastGood, next)
 	}
 	return next
 }
@@ -180,7 +180,7 @@ func objectsForPart(
 		hasLastGood = lastGood.Ingress(part.Name) != nil
 	case model.GatewayPart:
 		ref := model.ObjectRef{Kind: part.ObjectKind, ObjectName: part.Name}
-		objects = []model.ConfigObject{gatewayEventObject(&model.ObjectMeta{Ref: ref})}
+		objects = []model.ConfigObject{gatewayEventRef(&model.ObjectMeta{Ref: ref})}
 	case model.DNSPart:
 		for _, name := range []model.ObjectName{mainDNSConfig, customDNSConfig} {
 			if !maps.Equal(dnsFilesFrom(lastGood.DNS, name), dnsFilesFrom(next.DNS, name)) {

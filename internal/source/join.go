@@ -15,15 +15,15 @@ import (
 type joiner struct {
 	Batch
 	services           map[model.ServiceName]*serviceRecord
-	servicesPeak       model.PeakSize // decides when to shrink the services map
+	peakServiceCount   model.PeakSize // decides when to shrink the services map
 	claims             claimTable
 	shareIndex         shareIndex
 	machines           machineIndex
 	agents             agentTracker
 	interner           interner
 	metalLB            *metallb.Configuration
-	selectedNodeLabels map[string]bool // the label keys that snapshotNode keeps
-	takenOverNodes     []string        // see model.LoadBalancing.TakenOver
+	selectedNodeLabels map[string]bool // the label keys that nodeForSnapshot keeps
+	speakerlessNodes   []string        // see model.LoadBalancing.TakenOver
 
 	gateways          *gateway.Graph
 	ingressRefs       referenceIndex
@@ -50,7 +50,7 @@ func newJoiner() joiner {
 		claims:          newClaimTable(),
 		interner:        interner{},
 		failedIngresses: map[model.IngressName]model.QuarantinedObject{},
-		agents:          agentTracker{liveByNode: map[string]int{}},
+		agents:          agentTracker{liveAgentsByNode: map[string]int{}},
 		machines:        newMachineIndex(),
 		metalLB:         metallb.NewConfiguration(),
 		ingressRefs:     referenceIndex{},
@@ -62,7 +62,7 @@ func newJoiner() joiner {
 
 // hasInitialLists reports whether all kinds that the first snapshot needs have been listed.
 func (j *joiner) hasInitialLists() bool {
-	return j.Services.listed && j.EndpointSlices.listed && j.Nodes.listed && j.Namespaces.listed
+	return j.Services.isListed && j.EndpointSlices.isListed && j.Nodes.isListed && j.Namespaces.isListed
 }
 
 // commit writes all changes since the last call to e.
@@ -75,11 +75,11 @@ func (j *joiner) commit(e *model.Editor) {
 	nodeAddrsChanged := j.commitNodes(e)
 
 	changedServices := map[*serviceRecord]struct{}{}
-	j.joinServices(changedServices)
-	apiEndpointsChanged := j.joinSlices(changedServices)
+	j.applyServiceChanges(changedServices)
+	apiEndpointsChanged := j.applySliceChanges(changedServices)
 	// The addresses that the cluster reserves for itself must be current before the Services are written.
-	if apiEndpointsChanged || nodeAddrsChanged || !j.reservationsCurrent || j.machineSettingsChanged() {
-		j.updateReservations()
+	if apiEndpointsChanged || nodeAddrsChanged || !j.reservedAddrsUpToDate || j.machineSettingsChanged() {
+		j.updateReservedAddrs()
 	}
 	j.commitServices(e, changedServices)
 	j.commitAgents(e)
@@ -103,7 +103,7 @@ func (j *joiner) commitNamespaces(e *model.Editor) bool {
 
 // commitDNS writes the DNS configuration to e, once both CoreDNS ConfigMaps have been listed.
 func (j *joiner) commitDNS(e *model.Editor) {
-	if !j.DNSConfigs.listed || !j.CustomDNSConfigs.listed {
+	if !j.DNSConfigs.isListed || !j.CustomDNSConfigs.isListed {
 		return
 	}
 
@@ -121,22 +121,22 @@ func (j *joiner) commitNodes(e *model.Editor) (addrsChanged bool) {
 			slices.Equal(node.Addrs, old.Addrs) && slices.Equal(node.ExternalAddrs, old.ExternalAddrs)
 		if !sameAddrs {
 			addrsChanged = true
-			j.countNode(old, -1)
-			j.countNode(node, +1)
+			j.indexNodeAddrs(old, -1)
+			j.indexNodeAddrs(node, +1)
 		}
 
 		if node == nil {
 			e.DeleteNode(name.Name)
 			continue
 		}
-		e.SetNode(j.snapshotNode(node))
+		e.SetNode(j.nodeForSnapshot(node))
 	}
 	return addrsChanged
 }
 
-// snapshotNode returns the copy of a Node that goes into snapshots. It keeps only the labels that advertisements and
+// nodeForSnapshot returns the copy of a Node that goes into snapshots. It keeps only the labels that advertisements and
 // BGP peers select on, so that a change to any other label does not create a new revision.
-func (j *joiner) snapshotNode(node *model.Node) *model.Node {
+func (j *joiner) nodeForSnapshot(node *model.Node) *model.Node {
 	out := *node
 	out.NodePorts = j.Restrictions.NodePortRanges
 	out.Labels = map[string]string{}
@@ -148,35 +148,35 @@ func (j *joiner) snapshotNode(node *model.Node) *model.Node {
 	return &out
 }
 
-// joinServices updates the records and address claims of the changed Services, and adds the records to changed.
-func (j *joiner) joinServices(changed map[*serviceRecord]struct{}) {
+// applyServiceChanges updates the records and address claims of the changed Services, and adds the records to changed.
+func (j *joiner) applyServiceChanges(changed map[*serviceRecord]struct{}) {
 	for name := range j.Services.takeChanges() {
-		rec := j.ensureRecord(name)
+		rec := j.ensureServiceRecord(name)
 		changed[rec] = struct{}{}
 
 		// Undo the effects of the old version, and then apply the new version, if there is one.
 		if rec.object != nil {
 			j.claims.removeService(rec)
-			j.countFrontends(rec, -1)
+			j.indexFrontends(rec, -1)
 			rec.object = nil
 		}
 
 		if svc := j.Services.byName[name]; svc != nil {
-			svc = j.Restrictions.restrictService(svc)
+			svc = j.Restrictions.dropRefusedExternalIPs(svc)
 			rec.object = j.LoadBalancing.addAnnotationWarnings(svc)
 			j.claims.addService(rec)
-			j.countFrontends(rec, +1)
+			j.indexFrontends(rec, +1)
 		}
 	}
 }
 
-// joinSlices stores the changed EndpointSlices in the records of their Services, and adds the records to changed. It
+// applySliceChanges stores the changed EndpointSlices in the records of their Services, and adds the records to changed. It
 // reports whether the endpoints of the Kubernetes API changed.
-func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged bool) {
+func (j *joiner) applySliceChanges(changed map[*serviceRecord]struct{}) (apiChanged bool) {
 	for name, old := range j.EndpointSlices.takeChanges() {
 		// Remove the old version, and then insert the new one. The two may belong to different Services.
 		if old != nil {
-			rec := j.ensureRecord(old.Service)
+			rec := j.ensureServiceRecord(old.Service)
 			if i, found := rec.findSlice(name.Name); found {
 				rec.slices = slices.Delete(rec.slices, i, i+1)
 			}
@@ -185,7 +185,7 @@ func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged boo
 
 		if current := j.EndpointSlices.byName[name]; current != nil {
 			j.interner.internBackends(current.Slice)
-			rec := j.ensureRecord(current.Service)
+			rec := j.ensureServiceRecord(current.Service)
 			i, _ := rec.findSlice(name.Name)
 			rec.slices = slices.Insert(rec.slices, i, current)
 			changed[rec] = struct{}{}
@@ -199,8 +199,8 @@ func (j *joiner) joinSlices(changed map[*serviceRecord]struct{}) (apiChanged boo
 	return apiChanged
 }
 
-// ensureRecord returns the record of the named Service, creating it if necessary.
-func (j *joiner) ensureRecord(name model.ServiceName) *serviceRecord {
+// ensureServiceRecord returns the record of the named Service, creating it if necessary.
+func (j *joiner) ensureServiceRecord(name model.ServiceName) *serviceRecord {
 	rec := j.services[name]
 	if rec == nil {
 		rec = &serviceRecord{name: name}
@@ -237,7 +237,7 @@ func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]stru
 		}
 	}
 
-	if j.servicesPeak.ShouldShrink(len(j.services)) {
+	if j.peakServiceCount.ShouldShrink(len(j.services)) {
 		model.ShrinkMap(&j.services)
 		model.ShrinkMap(&j.claims.holders)
 	}
@@ -246,7 +246,7 @@ func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]stru
 // joinService builds a Service for the next snapshot from its record.
 func (j *joiner) joinService(rec *serviceRecord) *model.Service {
 	frontends := j.claims.heldFrontends(rec)
-	frontends = j.machines.markFrontends(&rec.object.Service, frontends)
+	frontends = j.machines.setFrontendFlags(&rec.object.Service, frontends)
 
 	joined := rec.withSlices(frontends)
 	joined.ShadowingFrontends = j.shadowingFrontends(joined.Frontends)

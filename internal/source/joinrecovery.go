@@ -43,7 +43,7 @@ func (j *joiner) reset() {
 	fresh.Batch = j.Batch
 	fresh.metalLB = j.metalLB
 	*j = fresh
-	j.reservationsCurrent = false
+	j.reservedAddrsUpToDate = false
 
 	// Mark the objects of every kind as changed. Reflection ensures that a kind added to Batch cannot be forgotten here.
 	batch := reflect.ValueOf(&j.Batch).Elem()
@@ -57,9 +57,9 @@ func (j *joiner) reset() {
 	}
 }
 
-// joinOrFailClosed calls joinIngress. If that panics, it quarantines the Ingress and returns a version that fails
+// joinIngressOrFailClosed calls joinIngress. If that panics, it quarantines the Ingress and returns a version that fails
 // closed.
-func (j *joiner) joinOrFailClosed(ing *model.Ingress) *model.Ingress {
+func (j *joiner) joinIngressOrFailClosed(ing *model.Ingress) *model.Ingress {
 	var joined *model.Ingress
 	panicErr := guard.Run(func() { joined = j.joinIngress(ing) })
 	if panicErr == nil {
@@ -96,7 +96,7 @@ func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
 
 	for o, failure := range j.gateways.Failures {
 		objects = append(objects, model.QuarantinedObject{
-			Object:   gatewayEventObject(o),
+			Object:   gatewayEventRef(o),
 			Fallback: fallbackNoEffect,
 			Failure:  panicError("look up what it refers to", failure).Error(),
 		})

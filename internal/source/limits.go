@@ -20,14 +20,14 @@ import (
 // of its list lengths. An object of 1 MB could therefore use all memory or take hours, and recovering from panics does
 // not help with that.
 const (
-	maxFrontends    = 200_000   // per Service
-	maxSourceRanges = 1_000_000 // per Service, counted once for each load balancer frontend
-	maxBackends     = 100_000   // per EndpointSlice
-	maxHosts        = 10_000    // per Ingress
-	maxAliases      = 1_000     // per Ingress
-	maxRoutes       = 50_000    // per Ingress
-	maxRegexSize    = regexsize.Max
-	maxKeySize      = 10_000 // bytes; enough for a 16,384-bit RSA key
+	maxFrontends       = 200_000   // per Service
+	maxSourceRanges    = 1_000_000 // per Service, counted once for each load balancer frontend
+	maxBackends        = 100_000   // per EndpointSlice
+	maxHosts           = 10_000    // per Ingress
+	maxServerAliases   = 1_000     // per Ingress
+	maxRoutes          = 50_000    // per Ingress
+	maxRegexSize       = regexsize.Max
+	maxPrivateKeyBytes = 10_000 // bytes; enough for a 16,384-bit RSA key
 )
 
 // CheckSize returns an error if converting and planning an API object would take too much time or memory.
@@ -86,7 +86,7 @@ func checkSecretSize(secret *corev1.Secret) error {
 			largest = max(largest, len(block.Bytes))
 		}
 	}
-	return checkLimit(maxKeySize, "bytes in its private key", largest)
+	return checkLimit(maxPrivateKeyBytes, "bytes in its private key", largest)
 }
 
 // checkLimit returns an error if the product of factors exceeds limit. unit describes the counted items in that error.
@@ -125,7 +125,7 @@ func checkIngressSize(ing *networkingv1.Ingress) error {
 	}
 
 	return cmp.Or(
-		checkLimit(maxAliases, "aliases", aliases),
+		checkLimit(maxServerAliases, "aliases", aliases),
 		checkLimit(maxHosts, "rules and hosts of certificates", hosts),
 		checkLimit(maxRoutes, "paths, counted again for each alias", paths, 1+aliases),
 		checkLimit(maxRoutes, "entries in spec.tls, counted again for each alias", len(ing.Spec.TLS), 1+aliases),

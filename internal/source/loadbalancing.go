@@ -104,7 +104,7 @@ func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 // MetalLB's pods have been listed. A node tells its BGP peers when it has sent all routes, so a partial configuration
 // would make them drop the missing routes.
 func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesChanged bool) {
-	bgpListed, bgpChanged := j.bgpState()
+	bgpListed, bgpChanged := j.bgpSyncStatus()
 	poolsChanged := j.PoolConfigs.hasChanges() || j.AddressPools.hasChanges() || j.L2Advertisements.hasChanges()
 
 	// Nodes matter because they determine whether the node selectors of two BGP objects overlap.
@@ -112,15 +112,15 @@ func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesCh
 		j.updateMetalLBConfig(e)
 	}
 	if nodesChanged || j.MetalLBPods.hasChanges() || j.MetalLBChartPods.hasChanges() {
-		j.takenOverNodes = j.nodesWithoutSpeaker()
+		j.speakerlessNodes = j.nodesWithoutSpeaker()
 	}
 
-	poolsListed := j.PoolConfigs.listed && j.AddressPools.listed && j.L2Advertisements.listed
-	podsListed := j.MetalLBPods.listed && j.MetalLBChartPods.listed
+	poolsListed := j.PoolConfigs.isListed && j.AddressPools.isListed && j.L2Advertisements.isListed
+	podsListed := j.MetalLBPods.isListed && j.MetalLBChartPods.isListed
 	if !poolsListed || !bgpListed || !podsListed {
 		return
 	}
-	if j.metalLB.NeedsSecrets() && !j.BGPSecrets.listed {
+	if j.metalLB.NeedsSecrets() && !j.BGPSecrets.isListed {
 		return
 	}
 
@@ -134,7 +134,7 @@ func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesCh
 		APIAddrs:          j.APIAddrs,
 	}
 	if lb.OtherLoadBalancer != "" {
-		lb.TakenOverNodes = j.takenOverNodes
+		lb.TakenOverNodes = j.speakerlessNodes
 	}
 	j.metalLB.Populate(lb, j.LoadBalancing.Namespace(), j.LoadBalancing.Pools)
 
@@ -154,7 +154,7 @@ func (j *joiner) updateMetalLBConfig(e *model.Editor) {
 
 	j.selectedNodeLabels = labelKeys
 	for _, node := range j.Nodes.byName {
-		e.SetNode(j.snapshotNode(node))
+		e.SetNode(j.nodeForSnapshot(node))
 	}
 }
 
@@ -199,15 +199,15 @@ func (j *joiner) nodesWithoutSpeaker() (nodes []string) {
 	return nodes
 }
 
-// bgpState reports whether all BGP resources have been listed, and whether they or their Secrets have changed since the
+// bgpSyncStatus reports whether all BGP resources have been listed, and whether they or their Secrets have changed since the
 // last join.
-func (b *Batch) bgpState() (listed, changed bool) {
+func (b *Batch) bgpSyncStatus() (listed, changed bool) {
 	listed = true
 	changed = b.BGPSecrets.hasChanges()
 
 	kinds := []*Objects[*metallb.BGPObject]{&b.BGPPeers, &b.BGPAdvertisements, &b.BFDProfiles, &b.Communities}
 	for _, objects := range kinds {
-		listed = listed && objects.listed
+		listed = listed && objects.isListed
 		changed = changed || objects.hasChanges()
 	}
 	return listed, changed
@@ -228,7 +228,7 @@ func (b *Batch) takeMetalLBObjects() *metallb.Objects {
 		BFDProfiles:       b.BFDProfiles.consumeAll(),
 		Communities:       b.Communities.consumeAll(),
 		BGPSecrets:        b.BGPSecrets.consumeAll(),
-		SecretsForbidden:  b.BGPSecrets.forbidden,
+		SecretsForbidden:  b.BGPSecrets.isForbidden,
 		AssumeBGPSecrets:  b.AssumeBGPSecrets,
 	}
 
@@ -242,7 +242,7 @@ func (b *Batch) takeMetalLBObjects() *metallb.Objects {
 	}
 
 	for _, k := range BGPKinds() {
-		if k.Objects(b).forbidden {
+		if k.Objects(b).isForbidden {
 			objects.ForbiddenResources = append(objects.ForbiddenResources, k.Resource)
 		}
 	}

@@ -12,21 +12,21 @@ import (
 // API. It is safe for concurrent use.
 type NodeView struct {
 	builder     *Builder
-	node        string
+	nodeName    string
 	subscribers subscribers
 
-	mu      sync.Mutex // guards the fields below
-	frozen  bool
-	base    *model.Snapshot // the latest snapshot taken from the Builder; not updated while frozen
-	peers   []model.Peer
-	current *model.Snapshot // base with the peers and dead nodes added
-	stale   bool            // current must be rebuilt
+	mu              sync.Mutex // guards the fields below
+	frozen          bool
+	builderSnapshot *model.Snapshot // the latest snapshot taken from the Builder; not updated while frozen
+	peers           []model.Peer
+	current         *model.Snapshot // base with the peers and dead nodes added
+	needsRebuild    bool            // current must be rebuilt
 }
 
 // NewNodeView returns the view of builder for the named node. Subscribers learn of the Builder's snapshots only while
 // Run is running.
 func NewNodeView(builder *Builder, node string) *NodeView {
-	return &NodeView{builder: builder, node: node, base: model.EmptySnapshot(), current: model.EmptySnapshot()}
+	return &NodeView{builder: builder, nodeName: node, builderSnapshot: model.EmptySnapshot(), current: model.EmptySnapshot()}
 }
 
 // Run notifies subscribers of the Builder's new snapshots until ctx is canceled.
@@ -57,14 +57,14 @@ func (v *NodeView) Current() *model.Snapshot {
 
 // currentLocked brings the view up to date and returns its snapshot. v.mu must be held.
 func (v *NodeView) currentLocked() *model.Snapshot {
-	if base := v.builder.Current(); !v.frozen && base != v.base {
-		v.base = base
-		v.stale = true
+	if base := v.builder.Current(); !v.frozen && base != v.builderSnapshot {
+		v.builderSnapshot = base
+		v.needsRebuild = true
 	}
 
-	if v.stale {
-		v.current = v.base.WithPeers(v.peers).WithDeadNodes(model.DeadNodes(v.node, v.peers), v.current)
-		v.stale = false
+	if v.needsRebuild {
+		v.current = v.builderSnapshot.WithPeers(v.peers).WithDeadNodes(model.DeadNodes(v.nodeName, v.peers), v.current)
+		v.needsRebuild = false
 	}
 	return v.current
 }
@@ -77,7 +77,7 @@ func (v *NodeView) SetPeers(peers []model.Peer) {
 	// Bring the view up to date before the peers change.
 	v.currentLocked()
 	v.peers = peers
-	v.stale = true
+	v.needsRebuild = true
 	v.subscribers.notifyAll()
 }
 

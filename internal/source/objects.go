@@ -52,8 +52,8 @@ type Batch struct {
 	LocalNodeOnly bool
 	APIAddrs      []netip.Addr // see model.LoadBalancing
 
-	agentAPIAddrs       []netip.AddrPort // addresses at which agents reach the API
-	reservationsCurrent bool             // false if the cluster's reserved addresses must be recomputed
+	agentAPIAddrs         []netip.AddrPort // addresses at which agents reach the API
+	reservedAddrsUpToDate bool             // false if the cluster's reserved addresses must be recomputed
 
 	quarantined map[objectCollection]map[model.ObjectName]model.QuarantinedObject // filled by Store
 }
@@ -62,8 +62,8 @@ func newBatch() Batch {
 	return Batch{
 		quarantined: map[objectCollection]map[model.ObjectName]model.QuarantinedObject{},
 		controllers: controllerState{
-			lists:             map[Query]*Objects[*NginxConfigMap]{},
-			lastGlobalByClass: map[string]*nginx.GlobalConfig{},
+			configMapsByQuery:    map[Query]*Objects[*NginxConfigMap]{},
+			lastConfigMapByClass: map[string]*nginx.GlobalConfig{},
 		},
 
 		Services:       newObjectsWithEqual((*ServiceObject).objectName, (*ServiceObject).equal),
@@ -101,21 +101,21 @@ func newBatch() Batch {
 func (b *Batch) ReserveAPIAddr(addr netip.AddrPort) {
 	if !slices.Contains(b.agentAPIAddrs, addr) {
 		b.agentAPIAddrs = append(b.agentAPIAddrs, addr)
-		b.reservationsCurrent = false
+		b.reservedAddrsUpToDate = false
 	}
 }
 
 // Objects holds all objects of one kind, and tracks their changes. It takes ownership of the objects passed to it.
 // Setting an object to an equal value is not a change, so heartbeats and irrelevant annotations cause no work.
 type Objects[T any] struct {
-	nameOf  func(T) model.ObjectName
-	equal   func(a, b T) bool
-	byName  map[model.ObjectName]T
-	changed map[model.ObjectName]T // the previous value of each changed object; zero if the object is new
-	listed  bool                   // a complete list has been read
-	peak    model.PeakSize         // decides when to shrink byName
+	nameOf   func(T) model.ObjectName
+	equal    func(a, b T) bool
+	byName   map[model.ObjectName]T
+	changed  map[model.ObjectName]T // the previous value of each changed object; zero if the object is new
+	isListed bool                   // a complete list has been read
+	peakSize model.PeakSize         // decides when to shrink byName
 
-	forbidden, forbiddenChanged bool // see setForbidden
+	isForbidden, forbiddenChanged bool // see setForbidden
 }
 
 // newObjects returns an empty collection that compares objects with reflect.DeepEqual.
@@ -151,7 +151,7 @@ func (s *Objects[T]) Delete(name model.ObjectName) {
 
 // Replace replaces all objects with a complete list.
 func (s *Objects[T]) Replace(objects []T) {
-	s.listed = true
+	s.isListed = true
 
 	keep := make(map[model.ObjectName]bool, len(objects))
 	for _, obj := range objects {
@@ -174,10 +174,10 @@ func (s *Objects[T]) Sorted() []T {
 // setForbidden records whether the list is empty only because RBAC forbids reading it. When that changes, the objects
 // count as not listed until the next Replace.
 func (s *Objects[T]) setForbidden(forbidden bool) {
-	if forbidden != s.forbidden {
-		s.forbidden = forbidden
+	if forbidden != s.isForbidden {
+		s.isForbidden = forbidden
 		s.forbiddenChanged = true
-		s.listed = false
+		s.isListed = false
 	}
 }
 
@@ -187,7 +187,7 @@ func (s *Objects[T]) hasChanges() bool { return len(s.changed) > 0 || s.forbidde
 // isLoaded reports whether the named object has been read, or is known not to exist.
 func (s *Objects[T]) isLoaded(name model.ObjectName) bool {
 	_, ok := s.byName[name]
-	return s.listed || ok
+	return s.isListed || ok
 }
 
 // allLoaded reports whether isLoaded is true for every name.
@@ -212,7 +212,7 @@ func (s *Objects[T]) recordChange(name model.ObjectName) {
 func (s *Objects[T]) takeChanges() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}
-	if s.peak.ShouldShrink(len(s.byName)) {
+	if s.peakSize.ShouldShrink(len(s.byName)) {
 		model.ShrinkMap(&s.byName)
 	}
 	return changed

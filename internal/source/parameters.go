@@ -59,8 +59,8 @@ func (r AdminRestrictions) parameterMap(
 	return m
 }
 
-// refreshParameters rebuilds the parameters of all served classes, and returns the classes whose parameters changed.
-func (j *joiner) refreshParameters() (changed []model.ObjectName) {
+// refreshClassParameters rebuilds the parameters of all served classes, and returns the classes whose parameters changed.
+func (j *joiner) refreshClassParameters() (changed []model.ObjectName) {
 	previous := j.parametersByClass
 	j.parametersByClass = map[string]*model.ProxyConfig{}
 
@@ -74,12 +74,12 @@ func (j *joiner) refreshParameters() (changed []model.ObjectName) {
 		switch {
 		case class.parameters.Kind == ConfigMapKind.Name && wasServed && j.isConfigMapPending(class.parameters):
 			// Keep the old settings until the new ConfigMap is loaded, so that the Ingresses do not briefly fail closed.
-			defaults := j.buildParameters(&IngressClassObject{Name: class.Name})
+			defaults := j.buildClassParameters(&IngressClassObject{Name: class.Name})
 			current = new(*cmp.Or(old, defaults))
 			// Refer to the new ConfigMap already, so that it is requested.
 			current.ReferencedConfigMaps = []model.ObjectName{class.parameters.ObjectName}
 		case class.parameters != (model.ObjectRef{}):
-			current = j.buildParameters(class)
+			current = j.buildClassParameters(class)
 		}
 
 		// Keep the old pointer if nothing changed, because configurations are compared by pointer.
@@ -98,16 +98,16 @@ func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
 	return !gateway.IsInvalidName(ref.ObjectName) && !j.IngressConfigMaps.isLoaded(ref.ObjectName)
 }
 
-// buildParameters builds the settings of one of minato's IngressClasses from the ConfigMap in its spec.parameters.
-func (j *joiner) buildParameters(class *IngressClassObject) *model.ProxyConfig {
+// buildClassParameters builds the settings of one of minato's IngressClasses from the ConfigMap in its spec.parameters.
+func (j *joiner) buildClassParameters(class *IngressClassObject) *model.ProxyConfig {
 	ref := class.parameters
 	// The list has one entry if spec.parameters names a ConfigMap. If it stays empty, the defaults apply.
 	var configMaps []nginx.ParameterMap
 	if ref.Kind == ConfigMapKind.Name && ref.Namespace != "" {
 		configMap := cmp.Or(j.IngressConfigMaps.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
 		params := j.Restrictions.parameterMap(ref.ObjectName, configMap.data, configMap.binaryDataProblem)
-		if configMap.missing {
-			params.Problem = configMap.problem
+		if configMap.isMissing {
+			params.Problem = configMap.headersProblem
 		}
 		params.Ignored = append(params.Ignored, j.Restrictions.ignoredClassKeys(class.Name)...)
 		configMaps = append(configMaps, params)
@@ -161,9 +161,9 @@ func (j *joiner) classParameters() []*model.ProxyConfig {
 	return configs
 }
 
-// joinParameters applies the parameters of an Ingress's class, if there are any, to the Ingress. If the parameters are
+// applyClassParameters applies the parameters of an Ingress's class, if there are any, to the Ingress. If the parameters are
 // unusable, the Ingress fails closed.
-func (j *joiner) joinParameters(ing *model.Ingress) {
+func (j *joiner) applyClassParameters(ing *model.Ingress) {
 	params := j.parametersByClass[ing.Class]
 	ing.Parameters = params
 	if params == nil {

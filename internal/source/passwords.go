@@ -19,10 +19,10 @@ import (
 // PasswordObject is a Secret that holds the users for basic authentication. It is parsed in both supported formats,
 // because the Ingress chooses the format.
 type PasswordObject struct {
-	Name      model.ObjectName
-	fileUsers userSet // from the key "auth", which contains an htpasswd file
-	keyUsers  userSet // from all keys, with one key for each user
-	checksum  [sha256.Size]byte
+	Name          model.ObjectName
+	htpasswdUsers userSet // from the key "auth", which contains an htpasswd file
+	usersFromKeys userSet // from all keys, with one key for each user
+	checksum      [sha256.Size]byte
 }
 
 // userSet is the result of parsing a password Secret in one format. Its messages never contain any part of a password.
@@ -36,7 +36,7 @@ type userSet struct {
 // Secret, and is nil if the Secret does not exist.
 func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordObject {
 	noUsers := userSet{problem: missingReason(readErr, reasonNoSecret)}
-	return &PasswordObject{Name: name, fileUsers: noUsers, keyUsers: noUsers}
+	return &PasswordObject{Name: name, htpasswdUsers: noUsers, usersFromKeys: noUsers}
 }
 
 // ConvertPasswordSecret converts a Secret for basic authentication. It is pure, and the result exposes no passwords.
@@ -53,7 +53,7 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 	}
 	digest.Sum(out.checksum[:0])
 
-	out.keyUsers = parseUsers(htpasswd.Bytes(), func(line nginx.InvalidLine) string {
+	out.usersFromKeys = parseUsers(htpasswd.Bytes(), func(line nginx.InvalidLine) string {
 		if _, isKey := secret.Data[line.User]; isKey {
 			return fmt.Sprintf("key %q", line.User)
 		}
@@ -63,9 +63,9 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 
 	// For the other format, the key "auth" is the htpasswd file.
 	if file, ok := secret.Data["auth"]; ok {
-		out.fileUsers = parseUsers(file, func(line nginx.InvalidLine) string { return fmt.Sprintf("line %d", line.Number) })
+		out.htpasswdUsers = parseUsers(file, func(line nginx.InvalidLine) string { return fmt.Sprintf("line %d", line.Number) })
 	} else {
-		out.fileUsers.problem = `it has no key "auth"`
+		out.htpasswdUsers.problem = `it has no key "auth"`
 	}
 	return out
 }
@@ -126,12 +126,12 @@ func (c *loginCache) checkPassword(user, password string) bool {
 }
 
 func (p *PasswordObject) equal(other *PasswordObject) bool {
-	return p.checksum == other.checksum && p.fileUsers.problem == other.fileUsers.problem
+	return p.checksum == other.checksum && p.htpasswdUsers.problem == other.htpasswdUsers.problem
 }
 
-// joinPasswords resolves the users for the basic authentication of an Ingress. If their Secret is unusable, the Ingress
+// resolveBasicAuthUsers resolves the users for the basic authentication of an Ingress. If their Secret is unusable, the Ingress
 // fails closed.
-func (j *joiner) joinPasswords(ing *model.Ingress) {
+func (j *joiner) resolveBasicAuthUsers(ing *model.Ingress) {
 	if ing.Policy().Access == nil || ing.Policy().Access.Basic == nil {
 		return
 	}
@@ -144,9 +144,9 @@ func (j *joiner) joinPasswords(ing *model.Ingress) {
 
 	name := model.ObjectName{Namespace: ing.Name.Namespace, Name: basic.Secret}
 	secret := cmp.Or(j.PasswordSecrets.byName[name], MissingPasswordSecret(name, nil))
-	users := secret.fileUsers
+	users := secret.htpasswdUsers
 	if basic.KeyPerUser {
-		users = secret.keyUsers
+		users = secret.usersFromKeys
 	}
 	basic.Passwords = users.passwords
 
@@ -163,5 +163,5 @@ func PasswordSecretRefs(ing *model.Ingress) []model.ObjectName {
 	if ing == nil || ing.Policy().Access == nil || ing.Policy().Access.Basic == nil {
 		return nil
 	}
-	return validRefs(ing, model.ObjectName{Namespace: ing.Name.Namespace, Name: ing.Policy().Access.Basic.Secret})
+	return validRefsIfServed(ing, model.ObjectName{Namespace: ing.Name.Namespace, Name: ing.Policy().Access.Basic.Secret})
 }

@@ -139,9 +139,9 @@ func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object
 		return err
 	}
 
-	for _, namespace := range selectKeys(q.Namespace, m[k.Name]) {
+	for _, namespace := range wantedOrAllKeys(q.Namespace, m[k.Name]) {
 		byName := m[k.Name][namespace]
-		for _, name := range selectKeys(q.Name, byName) {
+		for _, name := range wantedOrAllKeys(q.Name, byName) {
 			if o := byName[name]; o != nil && matches(o) {
 				yield(o)
 			}
@@ -150,8 +150,8 @@ func (m MemoryReader) Each(_ context.Context, k Kind, q Query, yield func(Object
 	return nil
 }
 
-// selectKeys returns only wanted if it is not empty, and otherwise all keys of m in sorted order.
-func selectKeys[V any](wanted string, m map[string]V) []string {
+// wantedOrAllKeys returns only wanted if it is not empty, and otherwise all keys of m in sorted order.
+func wantedOrAllKeys[V any](wanted string, m map[string]V) []string {
 	if wanted != "" {
 		return []string{wanted}
 	}

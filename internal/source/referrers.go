@@ -12,11 +12,11 @@ type reference struct {
 type referenceKind uint8
 
 const (
-	refClass referenceKind = iota
+	refIngressClass referenceKind = iota
 	refCertificate
 	refDefaultCertificate // a reference of this kind has no name
-	refPasswords
-	refHeaders
+	refPasswordSecret
+	refHeadersConfigMap
 )
 
 // ingressReferences returns the objects that joinIngress may read for an Ingress, except the ConfigMap of its
@@ -30,9 +30,9 @@ func ingressReferences(ing *model.Ingress) []reference {
 		return model.ObjectName{Namespace: ing.Name.Namespace, Name: name}
 	}
 
-	refs := []reference{{refClass, model.ObjectName{Name: ing.Class}}}
+	refs := []reference{{refIngressClass, model.ObjectName{Name: ing.Class}}}
 	if ing.SpecClassName != "" {
-		refs = append(refs, reference{refClass, model.ObjectName{Name: ing.SpecClassName}})
+		refs = append(refs, reference{refIngressClass, model.ObjectName{Name: ing.SpecClassName}})
 	}
 
 	for _, t := range ing.TLS {
@@ -48,13 +48,13 @@ func ingressReferences(ing *model.Ingress) []reference {
 	}
 
 	if a := ing.Policy().Access; a != nil && a.Basic != nil {
-		refs = append(refs, reference{refPasswords, inSameNamespace(a.Basic.Secret)})
+		refs = append(refs, reference{refPasswordSecret, inSameNamespace(a.Basic.Secret)})
 	}
 	if ing.Policy().HeadersConfigMap != (model.ObjectName{}) {
-		refs = append(refs, reference{refHeaders, ing.Policy().HeadersConfigMap})
+		refs = append(refs, reference{refHeadersConfigMap, ing.Policy().HeadersConfigMap})
 	}
 	if name := authHeadersConfigMap(ing); name != (model.ObjectName{}) {
-		refs = append(refs, reference{refHeaders, name})
+		refs = append(refs, reference{refHeadersConfigMap, name})
 	}
 	return refs
 }
@@ -84,12 +84,12 @@ func (r referenceIndex) replaceIngress(old, current *model.Ingress) {
 // takenOverIndex indexes the references of taken-over Ingresses after they are joined. The settings of a class, such as
 // a custom annotation prefix, can add references that the Ingress did not have before the join.
 type takenOverIndex struct {
-	refs   referenceIndex
-	joined map[model.IngressName]*model.Ingress
+	refs            referenceIndex
+	joinedIngresses map[model.IngressName]*model.Ingress
 }
 
 func newTakenOverIndex() takenOverIndex {
-	return takenOverIndex{refs: referenceIndex{}, joined: map[model.IngressName]*model.Ingress{}}
+	return takenOverIndex{refs: referenceIndex{}, joinedIngresses: map[model.IngressName]*model.Ingress{}}
 }
 
 // setIngress records the references of a joined Ingress. It removes them if ing is nil or not taken over.
@@ -98,9 +98,9 @@ func (t takenOverIndex) setIngress(name model.IngressName, ing *model.Ingress) {
 		ing = nil
 	}
 
-	t.refs.replaceIngress(t.joined[name], ing)
-	t.joined[name] = ing
+	t.refs.replaceIngress(t.joinedIngresses[name], ing)
+	t.joinedIngresses[name] = ing
 	if ing == nil {
-		delete(t.joined, name)
+		delete(t.joinedIngresses, name)
 	}
 }

@@ -39,9 +39,9 @@ type AdminRestrictions struct {
 	AgentNodes []string
 }
 
-// restrictService returns svc without its externalIP frontends, and with a warning, if the administrator has disabled
+// dropRefusedExternalIPs returns svc without its externalIP frontends, and with a warning, if the administrator has disabled
 // externalIPs.
-func (r AdminRestrictions) restrictService(svc *ServiceObject) *ServiceObject {
+func (r AdminRestrictions) dropRefusedExternalIPs(svc *ServiceObject) *ServiceObject {
 	isExternalIP := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 	if !r.RefuseExternalIPs || !slices.ContainsFunc(svc.Frontends, isExternalIP) {
 		return svc

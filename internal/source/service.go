@@ -88,7 +88,7 @@ func ConvertService(apiSvc *corev1.Service) *ServiceObject {
 
 	warnings.Add(annotationFindings...)
 	svc.DrainTimeout = parseDrainTimeout(svc, annotations, &warnings)
-	svc.DSR = useDSR(svc, annotations, &warnings)
+	svc.DSR = shouldUseDSR(svc, annotations, &warnings)
 	svc.Findings = warnings.All()
 	return out
 }

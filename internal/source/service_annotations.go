@@ -30,9 +30,9 @@ func parseDrainTimeout(svc *model.Service, annotations annotation.Values, warnin
 	return nil
 }
 
-// useDSR reports whether a Service requests direct server return and is able to use it. It adds a warning if the
+// shouldUseDSR reports whether a Service requests direct server return and is able to use it. It adds a warning if the
 // request must be ignored.
-func useDSR(svc *model.Service, annotations annotation.Values, warnings *model.Warnings) bool {
+func shouldUseDSR(svc *model.Service, annotations annotation.Values, warnings *model.Warnings) bool {
 	if !annotations.Enabled(model.DSRAnnotation) {
 		return false
 	}

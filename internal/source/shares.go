@@ -80,13 +80,13 @@ func checkShares(shares []shareJSON) error {
 // depend on it are joined again.
 type shareIndex struct {
 	dependentsByTarget map[model.ServiceName]map[*serviceRecord]struct{} // a target need not exist
-	targets            map[*serviceRecord][]model.ServiceName
+	targetsByService   map[*serviceRecord][]model.ServiceName
 }
 
 func newShareIndex() shareIndex {
 	return shareIndex{
 		dependentsByTarget: map[model.ServiceName]map[*serviceRecord]struct{}{},
-		targets:            map[*serviceRecord][]model.ServiceName{},
+		targetsByService:   map[*serviceRecord][]model.ServiceName{},
 	}
 }
 
@@ -111,18 +111,18 @@ func (s shareIndex) addTarget(rec *serviceRecord, target model.ServiceName) {
 		s.dependentsByTarget[target] = map[*serviceRecord]struct{}{}
 	}
 	s.dependentsByTarget[target][rec] = struct{}{}
-	s.targets[rec] = append(s.targets[rec], target)
+	s.targetsByService[rec] = append(s.targetsByService[rec], target)
 }
 
 // removeService forgets all targets of rec.
 func (s shareIndex) removeService(rec *serviceRecord) {
-	for _, target := range s.targets[rec] {
+	for _, target := range s.targetsByService[rec] {
 		delete(s.dependentsByTarget[target], rec)
 		if len(s.dependentsByTarget[target]) == 0 {
 			delete(s.dependentsByTarget, target)
 		}
 	}
-	delete(s.targets, rec)
+	delete(s.targetsByService, rec)
 }
 
 // addShares sets svc.Shares from the first EndpointSlice of svc that has SharesAnnotation. svc is the next version of
@@ -147,7 +147,7 @@ func (j *joiner) addShares(rec *serviceRecord, svc *model.Service) {
 		warnings.Addf("annotation %s of EndpointSlice %s is not used: %.200s", SharesAnnotation, annotated.Name, err)
 	}
 
-	resolver := shareResolver{joiner: j, owner: rec, targets: map[model.ServiceName]*model.Service{}}
+	resolver := shareResolver{joiner: j, forwardingService: rec, targets: map[model.ServiceName]*model.Service{}}
 	svc.Shares = map[string][]model.ServiceShare{}
 	for _, port := range svc.Ports {
 		shares, err := resolver.resolvePort(sharesByPort[port.Name], port.Protocol)
@@ -166,10 +166,10 @@ func (j *joiner) addShares(rec *serviceRecord, svc *model.Service) {
 
 // shareResolver looks up the target Services for the shares of one Service.
 type shareResolver struct {
-	joiner      *joiner
-	owner       *serviceRecord
-	targets     map[model.ServiceName]*model.Service // results of lookupTarget; nil if the Service does not exist
-	numBackends int                                  // total for the ports resolved so far
+	joiner            *joiner
+	forwardingService *serviceRecord
+	targets           map[model.ServiceName]*model.Service // results of lookupTarget; nil if the Service does not exist
+	numBackends       int                                  // total for the ports resolved so far
 }
 
 // resolvePort resolves all shares of one port. It fails if they exceed a limit.
@@ -241,6 +241,6 @@ func (r *shareResolver) lookupTarget(name model.ServiceName) *model.Service {
 	}
 
 	r.targets[name] = target
-	r.joiner.shareIndex.addTarget(r.owner, name)
+	r.joiner.shareIndex.addTarget(r.forwardingService, name)
 	return target
 }

@@ -10,12 +10,12 @@ import (
 // machineIndex tracks the addresses of the cluster's machines, and the frontends that depend on them. With it, adding
 // or removing a node needs no loop over all nodes or Services.
 type machineIndex struct {
-	nodesByAddr   map[netip.Addr]int   // number of nodes that have the address
-	addrsByFamily map[bool]int         // number of node addresses, keyed by Is6
-	extraAddrs    []netip.Addr         // see AdminRestrictions.MachineAddrs
-	apiAddrs      []netip.Addr         // see Batch.APIAddrs
-	localNodeOnly bool                 // see Batch.LocalNodeOnly
-	pools         *model.LoadBalancing // nil until the pools are loaded
+	nodeCountByAddr map[netip.Addr]int   // number of nodes that have the address
+	addrCountByIs6  map[bool]int         // number of node addresses, keyed by Is6
+	extraAddrs      []netip.Addr         // see AdminRestrictions.MachineAddrs
+	apiAddrs        []netip.Addr         // see Batch.APIAddrs
+	localNodeOnly   bool                 // see Batch.LocalNodeOnly
+	pools           *model.LoadBalancing // nil until the pools are loaded
 
 	servicesByExternalAddr map[netip.Addr][]*serviceRecord // keyed by load balancer address or externalIP
 	systemPortClaims       map[claim]int                   // number of frontends, for claims on a system port
@@ -26,8 +26,8 @@ type machineIndex struct {
 
 func newMachineIndex() machineIndex {
 	return machineIndex{
-		nodesByAddr:            map[netip.Addr]int{},
-		addrsByFamily:          map[bool]int{},
+		nodeCountByAddr:        map[netip.Addr]int{},
+		addrCountByIs6:         map[bool]int{},
 		servicesByExternalAddr: map[netip.Addr][]*serviceRecord{},
 		systemPortClaims:       map[claim]int{},
 		nodePortAddrs:          map[netip.Addr]int{},
@@ -43,15 +43,15 @@ func addCount[K comparable](counts map[K]int, key K, delta int) {
 	}
 }
 
-// countNode adds the addresses of a node to the machine index (delta +1), or removes them (delta -1). node may be nil.
-func (j *joiner) countNode(node *model.Node, delta int) {
+// indexNodeAddrs adds the addresses of a node to the machine index (delta +1), or removes them (delta -1). node may be nil.
+func (j *joiner) indexNodeAddrs(node *model.Node, delta int) {
 	if node == nil {
 		return
 	}
 
 	for _, addr := range slices.Concat(node.Addrs, node.ExternalAddrs) {
-		addCount(j.machines.nodesByAddr, addr, delta)
-		addCount(j.machines.addrsByFamily, addr.Is6(), delta)
+		addCount(j.machines.nodeCountByAddr, addr, delta)
+		addCount(j.machines.addrCountByIs6, addr.Is6(), delta)
 		j.markServicesDirty(addr)
 	}
 
@@ -93,8 +93,8 @@ func (j *joiner) markServicesDirty(addr netip.Addr) {
 	}
 }
 
-// countFrontends adds the frontends of a Service to the machine index (delta +1), or removes them (delta -1).
-func (j *joiner) countFrontends(rec *serviceRecord, delta int) {
+// indexFrontends adds the frontends of a Service to the machine index (delta +1), or removes them (delta -1).
+func (j *joiner) indexFrontends(rec *serviceRecord, delta int) {
 	m := &j.machines
 	isThisService := func(other *serviceRecord) bool { return other == rec }
 
@@ -103,7 +103,7 @@ func (j *joiner) countFrontends(rec *serviceRecord, delta int) {
 		// The frontend uses a port of a cluster component, so the reserved addresses must be recomputed.
 		if j.systemPortOwner(c) != "" {
 			addCount(m.systemPortClaims, c, delta)
-			j.reservationsCurrent = false
+			j.reservedAddrsUpToDate = false
 		}
 
 		j.updateOverlaps(f)
@@ -171,9 +171,9 @@ func (j *joiner) systemClaims() map[claim]string {
 	return owners
 }
 
-// updateReservations recomputes the addresses that the cluster reserves. It must run after a change to the nodes, to
+// updateReservedAddrs recomputes the addresses that the cluster reserves. It must run after a change to the nodes, to
 // the API's endpoints, or to the Services that request system ports.
-func (j *joiner) updateReservations() {
+func (j *joiner) updateReservedAddrs() {
 	// Changed settings can turn any external address into a machine address, so mark all Services that have one.
 	if j.machineSettingsChanged() {
 		m := &j.machines
@@ -186,7 +186,7 @@ func (j *joiner) updateReservations() {
 	}
 
 	j.claims.setSystemOwners(j.systemClaims())
-	j.reservationsCurrent = true
+	j.reservedAddrsUpToDate = true
 }
 
 // machineSettingsChanged reports whether the settings in the Batch differ from their copies in the machine index.
@@ -205,14 +205,14 @@ func (m *machineIndex) mayBeMachineAddr(addr netip.Addr) bool {
 	}
 	if addr.IsUnspecified() {
 		sameFamily := func(other netip.Addr) bool { return other.Is6() == addr.Is6() }
-		return m.addrsByFamily[addr.Is6()] > 0 || slices.ContainsFunc(m.extraAddrs, sameFamily)
+		return m.addrCountByIs6[addr.Is6()] > 0 || slices.ContainsFunc(m.extraAddrs, sameFamily)
 	}
-	return m.nodesByAddr[addr] > 0 || slices.Contains(m.extraAddrs, addr)
+	return m.nodeCountByAddr[addr] > 0 || slices.Contains(m.extraAddrs, addr)
 }
 
-// markFrontends returns frontends with SharedWithHost and Foreign set on each load balancer frontend. It copies the
+// setFrontendFlags returns frontends with SharedWithHost and Foreign set on each load balancer frontend. It copies the
 // slice only if a frontend changes.
-func (m *machineIndex) markFrontends(svc *model.Service, frontends []model.Frontend) []model.Frontend {
+func (m *machineIndex) setFrontendFlags(svc *model.Service, frontends []model.Frontend) []model.Frontend {
 	mark := func(f model.Frontend) model.Frontend {
 		if f.Kind == model.LoadBalancer {
 			addr := f.Addr.Addr()

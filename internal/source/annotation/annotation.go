@@ -30,22 +30,22 @@ const (
 type definition struct {
 	key       string
 	valueType valueType
-	placement placement
+	allowedOn allowedKinds
 }
 
-// placement lists the kinds of objects on which an annotation has an effect.
-type placement struct {
+// allowedKinds lists the kinds of objects on which an annotation has an effect.
+type allowedKinds struct {
 	kinds []string // nil means all kinds
 	hint  string   // tells the user where to move a misplaced annotation
 }
 
 var (
-	onAnyObject = placement{}
-	onService   = placement{
+	onAnyObject = allowedKinds{}
+	onService   = allowedKinds{
 		kinds: []string{"Service"},
 		hint:  "put it on a Service, or into a Gateway's spec.infrastructure.annotations",
 	}
-	onGatewayAPI = placement{
+	onGatewayAPI = allowedKinds{
 		kinds: []string{model.KindGateway, model.KindListenerSet, model.KindHTTPRoute, model.KindGRPCRoute,
 			model.KindTLSRoute, model.KindTCPRoute, model.KindUDPRoute},
 		hint: "put it on a route, a Gateway or a ListenerSet",
@@ -81,7 +81,7 @@ func (v Values) Duration(key string) (time.Duration, bool) {
 // internal or belong to a later release.
 func Parse(kind string, annotations map[string]string) (values Values, ignored []model.Finding) {
 	for key, text := range annotations {
-		if !mayBeOurs(key) {
+		if !mayBeMinatoKey(key) {
 			continue
 		}
 
@@ -101,9 +101,9 @@ func IgnoredFinding(key string, reason model.Finding) model.Finding {
 	return reason.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
 }
 
-// mayBeOurs reports whether key could be meant as a minato annotation. It lets Parse skip the typo search for the
+// mayBeMinatoKey reports whether key could be meant as a minato annotation. It lets Parse skip the typo search for the
 // annotations of other tools.
-func mayBeOurs(key string) bool {
+func mayBeMinatoKey(key string) bool {
 	prefix, _, _ := strings.Cut(key, "/")
 	return strings.HasPrefix(key, "minato") || typo.IsSimilar(prefix, domain)
 }
@@ -125,8 +125,8 @@ func (v *Values) addAnnotation(kind, key, text string) model.Finding {
 			continue
 		}
 
-		if def.placement.kinds != nil && !slices.Contains(def.placement.kinds, kind) {
-			return model.SettingIgnored.Finding("it has no effect on this "+kind, def.placement.hint)
+		if def.allowedOn.kinds != nil && !slices.Contains(def.allowedOn.kinds, kind) {
+			return model.SettingIgnored.Finding("it has no effect on this "+kind, def.allowedOn.hint)
 		}
 		return v.parseValue(def, text)
 	}
@@ -150,7 +150,7 @@ func (v *Values) parseValue(def definition, text string) model.Finding {
 		if err != nil {
 			return model.ValueInvalid.Findingf("%.40q is not a boolean", text).Fixf(`write "true" or "false"`)
 		}
-		setLazily(&v.enabled, def.key, enabled)
+		setMapEntry(&v.enabled, def.key, enabled)
 
 	case typeDuration:
 		duration, err := time.ParseDuration(text)
@@ -158,13 +158,13 @@ func (v *Values) parseValue(def definition, text string) model.Finding {
 			return model.ValueInvalid.Findingf("%.40q is not a duration of zero or more", text).
 				Fixf("write a number with a unit (ms, s, m or h), such as 0s or 5m")
 		}
-		setLazily(&v.durations, def.key, duration)
+		setMapEntry(&v.durations, def.key, duration)
 	}
 	return model.Finding{}
 }
 
-// setLazily sets a map entry. It creates the map on first use, because most objects have none of these annotations.
-func setLazily[T bool | time.Duration](values *map[string]T, key string, value T) {
+// setMapEntry sets a map entry. It creates the map on first use, because most objects have none of these annotations.
+func setMapEntry[T bool | time.Duration](values *map[string]T, key string, value T) {
 	if *values == nil {
 		*values = map[string]T{}
 	}

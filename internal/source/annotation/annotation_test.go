@@ -11,7 +11,7 @@ import (
 )
 
 func kindFor(known definition) string {
-	return append(slices.Clone(known.placement.kinds), "Deployment")[0]
+	return append(slices.Clone(known.allowedOn.kinds), "Deployment")[0]
 }
 
 func expectOneFinding(t *testing.T, kind, key, value, want string) {
@@ -43,7 +43,7 @@ func TestEveryAnnotationReportsTheSameMistakes(t *testing.T) {
 		} {
 			expectOneFinding(t, kind, misspelled, value, "write "+known.key)
 		}
-		if known.placement.kinds != nil {
+		if known.allowedOn.kinds != nil {
 			expectOneFinding(t, "Ingress", known.key, value, "has no effect on this Ingress")
 		}
 		if known.valueType != typeString {

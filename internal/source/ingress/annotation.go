@@ -10,17 +10,17 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// controllerDomain matches the annotation domains of ingress controllers, including custom annotation prefixes.
-var controllerDomain = regexp.MustCompile(
+// controllerDomainPattern matches the annotation domains of ingress controllers, including custom annotation prefixes.
+var controllerDomainPattern = regexp.MustCompile(
 	`ingress|nginx|haproxy|traefik|konghq|contour|apisix|higress|ambassador|(^|\.)f5\.com$|^zalando\.org$`)
 
 // annotationRule infers the intent of an annotation from its name.
 type annotationRule struct {
-	patterns        string // space-separated glob patterns for the name after the slash
-	intent          annotationIntent
-	controllersOnly bool              // the rule applies only to domains that match controllerDomain
-	isHarmless      func(string) bool // optional; reports whether a value restricts nothing, in addition to isOff
-	namesObject     bool              // the value is an object name, so words such as "none" do not turn it off
+	patterns          string // space-separated glob patterns for the name after the slash
+	intent            annotationIntent
+	controllersOnly   bool              // the rule applies only to domains that match controllerDomainPattern
+	isHarmless        func(string) bool // optional; reports whether a value restricts nothing, in addition to isOff
+	valueIsObjectName bool              // the value is an object name, so words such as "none" do not turn it off
 }
 
 // annotationIntent is the effect that an annotation is meant to have on routing or access control.
@@ -47,8 +47,8 @@ var annotationRules = []annotationRule{
 		patterns: "*cors-* limit-* *rate-limit* ratelimit* *access-log* *lb-method ssl-policy *health*check*",
 		intent:   intentNone,
 	},
-	{patterns: "auth-tls-secret", intent: intentRestrictHosts, namesObject: true},
-	{patterns: "auth-proxy-set-headers", intent: intentRestrictPaths, namesObject: true},
+	{patterns: "auth-tls-secret", intent: intentRestrictHosts, valueIsObjectName: true},
+	{patterns: "auth-proxy-set-headers", intent: intentRestrictPaths, valueIsObjectName: true},
 	{patterns: "auth-tls-*", intent: intentRestrictHosts},
 	{patterns: "server-snippet server-snippets", intent: intentRestrictHosts, isHarmless: nginx.IsHarmlessSnippet},
 	{patterns: "*-snippet *-snippets", intent: intentRestrictPaths, isHarmless: nginx.IsHarmlessSnippet},
@@ -95,14 +95,14 @@ func classifyAnnotation(key, value string) (intent annotationIntent, forControll
 		return intentNone, false
 	}
 
-	forController = controllerDomain.MatchString(domain)
+	forController = controllerDomainPattern.MatchString(domain)
 	for _, rule := range annotationRules {
 		if (rule.controllersOnly && !forController) || !MatchesAny(rule.patterns, name) {
 			continue
 		}
 
 		// A value such as "false" turns the annotation off. If the value is an object name, only an empty one does.
-		turnedOff := isOff(value) && (!rule.namesObject || value == "")
+		turnedOff := isOff(value) && (!rule.valueIsObjectName || value == "")
 		if turnedOff || (rule.isHarmless != nil && rule.isHarmless(value)) {
 			return intentNone, forController
 		}
@@ -188,8 +188,8 @@ func applyUnhandledAnnotations(ing *model.Ingress, annotations map[string]string
 	return ignored
 }
 
-// otherControllerDomain matches the annotation domains that certainly belong to a controller other than ingress-nginx.
-var otherControllerDomain = regexp.MustCompile(`traefik|haproxy|konghq|contour|apisix|higress|ambassador|cilium|` +
+// otherControllerPattern matches the annotation domains that certainly belong to a controller other than ingress-nginx.
+var otherControllerPattern = regexp.MustCompile(`traefik|haproxy|konghq|contour|apisix|higress|ambassador|cilium|` +
 	`^(alb|appgw)\.ingress\.|^nginx\.(org|com)$|(^|\.)f5\.com$|^zalando\.org$`)
 
 // nginxAccessAnnotations lists the ingress-nginx annotations that restrict access without needing another annotation.
@@ -219,7 +219,7 @@ func ignoredByNginx(annotations map[string]string, handled map[string]bool, clas
 		// Keep an annotation that ingress-nginx may have obeyed: one with its prefix that sets a canary or restricts access.
 		domain, name, _ := strings.Cut(key, "/")
 		mayHaveNginxPrefix := domain+"/" == nginx.AnnotationPrefix ||
-			(!prefixKnown && !otherControllerDomain.MatchString(domain))
+			(!prefixKnown && !otherControllerPattern.MatchString(domain))
 		if mayHaveNginxPrefix && (intent == intentCanary || MatchesAny(nginxAccessAnnotations, name)) {
 			continue
 		}

@@ -177,7 +177,7 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	// Classify the annotations that package nginx did not handle. ignoredOnCanary and ignoredByNginx add to handled, so
 	// the order of these calls matters.
 	handled := settings.Handled
-	handled[enableGlobalAuth] = ing.Overrides.NoGlobalAuth
+	handled[globalAuthAnnotation] = ing.Overrides.NoGlobalAuth
 	if settings.Canary != nil {
 		settings.Canary.IgnoredAnnotations = ignoredOnCanary(annotations, handled, class)
 	}
@@ -219,7 +219,7 @@ func reportIgnoredAnnotations(annotations map[string]string, ignored, ignoredInN
 	}
 }
 
-const enableGlobalAuth = nginx.AnnotationPrefix + "enable-global-auth"
+const globalAuthAnnotation = nginx.AnnotationPrefix + "enable-global-auth"
 
 // parseServerSettings reads the annotations that affect all Ingresses with the same host.
 func parseServerSettings(annotations map[string]string) model.ServerSettings {
@@ -238,7 +238,7 @@ func parseOverrides(annotations map[string]string) model.IngressOverrides {
 		return err == nil && !enabled
 	}
 	return model.IngressOverrides{
-		NoGlobalAuth:  isFalse(enableGlobalAuth),
+		NoGlobalAuth:  isFalse(globalAuthAnnotation),
 		NoModSecurity: isFalse(nginx.AnnotationPrefix + "enable-modsecurity"),
 		SatisfyAny:    strings.Trim(annotations[nginx.AnnotationPrefix+"satisfy"], " \t\r") == "any",
 	}

@@ -15,10 +15,10 @@ import (
 // APIErrors tracks the requests that the API server currently rejects. An error is cleared when the request succeeds
 // again. The zero value is ready to use, and is safe for concurrent use.
 type APIErrors struct {
-	mu           sync.Mutex
-	forbidden    map[string]string // maps verb and URL path to a description such as "list services"
-	authErr      error             // a certificate or authentication error, which affects all requests
-	transportErr error             // why the latest request got no response
+	mu                sync.Mutex
+	forbiddenRequests map[string]string // maps verb and URL path to a description such as "list services"
+	authErr           error             // a certificate or authentication error, which affects all requests
+	transportErr      error             // why the latest request got no response
 }
 
 // Err describes the requests that the API server rejects. It returns nil if there are none, or if the server has never
@@ -30,11 +30,11 @@ func (e *APIErrors) Err() error {
 	if e.authErr != nil {
 		return e.authErr
 	}
-	if len(e.forbidden) == 0 {
+	if len(e.forbiddenRequests) == 0 {
 		return nil
 	}
 
-	requests := slices.Sorted(maps.Values(e.forbidden))
+	requests := slices.Sorted(maps.Values(e.forbiddenRequests))
 	return errors.New("the account may not " + strings.Join(slices.Compact(requests), ", "))
 }
 
@@ -50,7 +50,7 @@ func (e *APIErrors) AuthErr() error {
 func (e *APIErrors) IsWatchForbidden() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, request := range e.forbidden {
+	for _, request := range e.forbiddenRequests {
 		switch request {
 		case "watch services", "watch endpointslices", "watch nodes", "watch ingresses":
 			return true
@@ -89,7 +89,7 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 
 	// The server has accepted the credentials. The rest tracks which lists and watches RBAC forbids.
 	e.authErr = nil
-	if request.Method != http.MethodGet || isOptional(request.Context()) {
+	if request.Method != http.MethodGet || isOptionalRequest(request.Context()) {
 		return
 	}
 
@@ -101,16 +101,16 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	urlPath := request.URL.Path
 	switch {
 	case response.StatusCode != http.StatusForbidden:
-		delete(e.forbidden, verb+urlPath)
+		delete(e.forbiddenRequests, verb+urlPath)
 		// A streamed list also clears the error of the plain list, because the reflector will not send that again.
 		if request.URL.Query().Get("sendInitialEvents") == "true" {
-			delete(e.forbidden, "list "+urlPath)
+			delete(e.forbiddenRequests, "list "+urlPath)
 		}
 	case isCollectionPath(urlPath):
-		if e.forbidden == nil {
-			e.forbidden = map[string]string{}
+		if e.forbiddenRequests == nil {
+			e.forbiddenRequests = map[string]string{}
 		}
-		e.forbidden[verb+urlPath] = verb + path.Base(urlPath)
+		e.forbiddenRequests[verb+urlPath] = verb + path.Base(urlPath)
 	}
 }
 
@@ -139,13 +139,13 @@ func (t recordingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // WrappedRoundTripper returns the underlying transport, so that client-go can close its idle connections.
 func (t recordingTransport) WrappedRoundTripper() http.RoundTripper { return t.next }
 
-// optionalKey is the context key that MarkOptional sets.
-type optionalKey struct{}
+// optionalRequestKey is the context key that MarkOptional sets.
+type optionalRequestKey struct{}
 
 // MarkOptional returns a context for requests that an agent can do without. If such a request is forbidden, the
 // transport neither logs nor records that. The caller should report it, and only once.
 func MarkOptional(ctx context.Context) context.Context {
-	return context.WithValue(ctx, optionalKey{}, true)
+	return context.WithValue(ctx, optionalRequestKey{}, true)
 }
 
-func isOptional(ctx context.Context) bool { return ctx.Value(optionalKey{}) != nil }
+func isOptionalRequest(ctx context.Context) bool { return ctx.Value(optionalRequestKey{}) != nil }

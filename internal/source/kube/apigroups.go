@@ -18,9 +18,9 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// commandGroups is a clientset with only the API groups that the CLI commands use. The clientset of client-go links all
+// cliClientset is a clientset with only the API groups that the CLI commands use. The clientset of client-go links all
 // groups, which adds megabytes to kubectl-minato. A test in archtest fails if a command uses any other group.
-type commandGroups struct {
+type cliClientset struct {
 	kubernetes.Interface  // always nil; embedded only to satisfy the interface
 	serverDiscovery       *discovery.DiscoveryClient
 	admissionregistration *admissionregistrationv1.AdmissionregistrationV1Client
@@ -35,9 +35,9 @@ type commandGroups struct {
 	rbac                  *rbacv1.RbacV1Client
 }
 
-func newCommandGroups(cfg *rest.Config, httpClient *http.Client) (kubernetes.Interface, error) {
+func newCLIClientset(cfg *rest.Config, httpClient *http.Client) (kubernetes.Interface, error) {
 	var firstErr error
-	g := &commandGroups{}
+	g := &cliClientset{}
 	g.serverDiscovery = newGroupClient(discovery.NewDiscoveryClientForConfigAndClient, cfg, httpClient, &firstErr)
 	g.admissionregistration = newGroupClient(admissionregistrationv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
 	g.apps = newGroupClient(appsv1.NewForConfigAndClient, cfg, httpClient, &firstErr)
@@ -63,44 +63,44 @@ func newGroupClient[T any](
 	return client
 }
 
-func (g *commandGroups) Discovery() discovery.DiscoveryInterfaces { return g.serverDiscovery }
+func (g *cliClientset) Discovery() discovery.DiscoveryInterfaces { return g.serverDiscovery }
 
-func (g *commandGroups) AdmissionregistrationV1() admissionregistrationv1.AdmissionregistrationV1Interface {
+func (g *cliClientset) AdmissionregistrationV1() admissionregistrationv1.AdmissionregistrationV1Interface {
 	return g.admissionregistration
 }
 
-func (g *commandGroups) AppsV1() appsv1.AppsV1Interface {
+func (g *cliClientset) AppsV1() appsv1.AppsV1Interface {
 	return g.apps
 }
 
-func (g *commandGroups) AuthorizationV1() authorizationv1.AuthorizationV1Interface {
+func (g *cliClientset) AuthorizationV1() authorizationv1.AuthorizationV1Interface {
 	return g.authorization
 }
 
-func (g *commandGroups) BatchV1() batchv1.BatchV1Interface {
+func (g *cliClientset) BatchV1() batchv1.BatchV1Interface {
 	return g.batch
 }
 
-func (g *commandGroups) CoordinationV1() coordinationv1.CoordinationV1Interface {
+func (g *cliClientset) CoordinationV1() coordinationv1.CoordinationV1Interface {
 	return g.coordination
 }
 
-func (g *commandGroups) CoreV1() corev1.CoreV1Interface {
+func (g *cliClientset) CoreV1() corev1.CoreV1Interface {
 	return g.core
 }
 
-func (g *commandGroups) DiscoveryV1() discoveryv1.DiscoveryV1Interface {
+func (g *cliClientset) DiscoveryV1() discoveryv1.DiscoveryV1Interface {
 	return g.discovery
 }
 
-func (g *commandGroups) NetworkingV1() networkingv1.NetworkingV1Interface {
+func (g *cliClientset) NetworkingV1() networkingv1.NetworkingV1Interface {
 	return g.networking
 }
 
-func (g *commandGroups) PolicyV1() policyv1.PolicyV1Interface {
+func (g *cliClientset) PolicyV1() policyv1.PolicyV1Interface {
 	return g.policy
 }
 
-func (g *commandGroups) RbacV1() rbacv1.RbacV1Interface {
+func (g *cliClientset) RbacV1() rbacv1.RbacV1Interface {
 	return g.rbac
 }

@@ -96,9 +96,9 @@ func (s *APIServers) NewClient(kubeconfig string) (kubernetes.Interface, error) 
 	cfg.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		servers, names := s.dialCandidates()
 		if inCluster {
-			return s.dialFirst(ctx, network, slices.Concat(servers, []string{address}, names))
+			return s.dialFirstReachable(ctx, network, slices.Concat(servers, []string{address}, names))
 		}
-		return s.dialFirst(ctx, network, slices.Concat([]string{address}, servers, names))
+		return s.dialFirstReachable(ctx, network, slices.Concat([]string{address}, servers, names))
 	}
 
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper {
@@ -118,8 +118,8 @@ func (s *APIServers) lastDialedAddr() string {
 	return s.lastDialed
 }
 
-// dialFirst tries addresses in order, and returns the first connection that succeeds.
-func (s *APIServers) dialFirst(ctx context.Context, network string, addresses []string) (net.Conn, error) {
+// dialFirstReachable tries addresses in order, and returns the first connection that succeeds.
+func (s *APIServers) dialFirstReachable(ctx context.Context, network string, addresses []string) (net.Conn, error) {
 	dialer := net.Dialer{
 		Timeout:         5 * time.Second,
 		KeepAliveConfig: keepAlive,

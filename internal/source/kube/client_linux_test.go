@@ -22,7 +22,7 @@ func TestAConnectionToADeadServerEndsAlsoAfterARequest(t *testing.T) {
 	defer l.Close()
 	var conn net.Conn
 	if err := node.Do(func() (err error) {
-		conn, err = new(APIServers).dialFirst(t.Context(), "tcp", []string{l.Addr().String()})
+		conn, err = new(APIServers).dialFirstReachable(t.Context(), "tcp", []string{l.Addr().String()})
 		return err
 	}); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func NewClient(cfg *rest.Config) (kubernetes.Interface, error) {
 
 // NewCommandClient is like NewClient, but supports only the API groups that the commands of kubectl-minato use.
 func NewCommandClient(cfg *rest.Config) (kubernetes.Interface, error) {
-	return newClient(cfg, newCommandGroups)
+	return newClient(cfg, newCLIClientset)
 }
 
 // newClient creates a clientset and a dynamic client that share one HTTP client.

@@ -56,13 +56,13 @@ func (w *watcher) listerFor(store *reflectorStore) lister {
 
 	// Most cases below treat a forbidden list as empty. They differ in whether they report it.
 	lenient := &lenientLister{
-		lister:          base,
-		resource:        in.Resource,
-		recheckInterval: w.recheckInterval,
-		retriesLeft:     forbiddenRetries,
+		lister:              base,
+		resourceDescription: in.Resource,
+		recheckInterval:     w.recheckInterval,
+		retriesLeft:         forbiddenRetries,
 	}
 	if in.Query.Namespace != "" {
-		lenient.resource += " in " + in.Query.Namespace
+		lenient.resourceDescription += " in " + in.Query.Namespace
 	}
 
 	switch in.OnForbidden {
@@ -100,15 +100,15 @@ func (l failClosedLister) List(ctx context.Context, opts metav1.ListOptions) (ru
 // forbidden when the RBAC manifests are older than the binary. Objects that were read earlier are kept.
 type lenientLister struct {
 	lister
-	resource        string // describes the objects in log messages
-	recheckInterval time.Duration
-	reportForbidden func(forbidden bool) // called on each change, before the list is delivered; may be nil
-	isKindMissing   func() bool          // reports that the kind is not installed, so it has no objects; may be nil
-	retriesLeft     int                  // see forbiddenRetries
+	resourceDescription string // describes the objects in log messages
+	recheckInterval     time.Duration
+	reportForbidden     func(forbidden bool) // called on each change, before the list is delivered; may be nil
+	isKindMissing       func() bool          // reports that the kind is not installed, so it has no objects; may be nil
+	retriesLeft         int                  // see forbiddenRetries
 
-	everAllowed bool // a list or watch has succeeded at least once
-	forbidden   bool // the last list was forbidden, and was replaced by an empty one
-	reported    bool // the last value passed to reportForbidden
+	everAllowed       bool // a list or watch has succeeded at least once
+	lastListForbidden bool // the last list was forbidden, and was replaced by an empty one
+	reportedForbidden bool // the last value passed to reportForbidden
 }
 
 // List returns an empty list if the request is still forbidden after all retries, and has never been allowed.
@@ -132,28 +132,28 @@ func (l *lenientLister) List(ctx context.Context, opts metav1.ListOptions) (runt
 		return l.List(ctx, opts)
 	}
 
-	l.forbidden = true
-	l.setReported(objectsMayExist)
+	l.lastListForbidden = true
+	l.reportIfChanged(objectsMayExist)
 	return &unstructured.UnstructuredList{}, nil
 }
 
 // markAllowed records that a request has succeeded.
 func (l *lenientLister) markAllowed() {
 	l.everAllowed = true
-	l.forbidden = false
-	l.setReported(false)
+	l.lastListForbidden = false
+	l.reportIfChanged(false)
 }
 
-// setReported reports that the permission is missing or has been granted, unless that was already reported.
-func (l *lenientLister) setReported(forbidden bool) {
-	if forbidden == l.reported {
+// reportIfChanged reports that the permission is missing or has been granted, unless that was already reported.
+func (l *lenientLister) reportIfChanged(forbidden bool) {
+	if forbidden == l.reportedForbidden {
 		return
 	}
-	l.reported = forbidden
+	l.reportedForbidden = forbidden
 
 	if forbidden {
 		klog.InfoS("the account may not read a kind that Gateways or BGP need; install the manifests of this release",
-			"resource", l.resource)
+			"resource", l.resourceDescription)
 	}
 	if l.reportForbidden != nil {
 		l.reportForbidden(forbidden)
@@ -163,7 +163,7 @@ func (l *lenientLister) setReported(forbidden bool) {
 // Watch starts a watch. If the last list was forbidden, it waits instead, and then makes the reflector list again.
 func (l *lenientLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
 	// A watch with SendInitialEvents is itself a new list, so it does not wait.
-	if l.forbidden && opts.SendInitialEvents == nil {
+	if l.lastListForbidden && opts.SendInitialEvents == nil {
 		_ = wake.Sleep(ctx, 6*l.recheckInterval) // if ctx is canceled, the reflector stops anyway
 		// An Expired error makes the reflector list again.
 		return nil, apierrors.NewResourceExpired("the account may have the right by now")

@@ -55,7 +55,7 @@ func (t *loggingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 		t.logProblem("cannot reach the API", err)
 	case resp.StatusCode == http.StatusUnauthorized:
 		t.logProblem("the API rejects the credentials", errors.New(resp.Status))
-	case resp.StatusCode == http.StatusForbidden && req.Method == http.MethodGet && !isOptional(req.Context()):
+	case resp.StatusCode == http.StatusForbidden && req.Method == http.MethodGet && !isOptionalRequest(req.Context()):
 		t.logProblem(forbiddenMessage, fmt.Errorf("GET %s: %s", req.URL.Path, resp.Status))
 	case resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests:
 		t.logProblem("the API fails", fmt.Errorf("%s %s: %s", req.Method, req.URL.Path, resp.Status))
@@ -142,9 +142,9 @@ func (h dedupHandler) WithGroup(name string) slog.Handler {
 
 // recentMessages is a set of log messages that is cleared every logRepeatInterval.
 type recentMessages struct {
-	mu       sync.Mutex
-	since    time.Time
-	messages map[string]bool
+	mu        sync.Mutex
+	clearedAt time.Time
+	messages  map[string]bool
 }
 
 // addIfNew adds message to the set, and reports whether it was new.
@@ -152,8 +152,8 @@ func (r *recentMessages) addIfNew(message string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if time.Since(r.since) >= logRepeatInterval {
-		r.since = time.Now()
+	if time.Since(r.clearedAt) >= logRepeatInterval {
+		r.clearedAt = time.Now()
 		r.messages = map[string]bool{}
 	}
 

@@ -47,7 +47,7 @@ type customResourceLister struct {
 
 // List lists the objects. If the API does not serve the kind, it returns an empty list without a resource version.
 func (l *customResourceLister) List(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
-	list, err := inAnyVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
+	list, err := tryEachAPIVersion(l, func(r dynamic.ResourceInterface) (*unstructured.UnstructuredList, error) {
 		return r.List(ctx, withSelectors(opts, l.query))
 	})
 
@@ -67,7 +67,7 @@ func (l *customResourceLister) Watch(ctx context.Context, opts metav1.ListOption
 	startWatch := func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, opts) }
 
 	for {
-		w, err := inAnyVersion(l, startWatch)
+		w, err := tryEachAPIVersion(l, startWatch)
 		if !apierrors.IsNotFound(err) || isStreamedList {
 			l.kindExists = true
 			return w, err
@@ -89,8 +89,8 @@ func (l *customResourceLister) Watch(ctx context.Context, opts metav1.ListOption
 	}
 }
 
-// inAnyVersion sends a request in each acceptable version of the kind, until one does not fail with NotFound.
-func inAnyVersion[T any](l *customResourceLister, send func(dynamic.ResourceInterface) (T, error)) (T, error) {
+// tryEachAPIVersion sends a request in each acceptable version of the kind, until one does not fail with NotFound.
+func tryEachAPIVersion[T any](l *customResourceLister, send func(dynamic.ResourceInterface) (T, error)) (T, error) {
 	result, err := send(l.client.Resource(l.kind).Namespace(l.query.Namespace))
 	for _, version := range l.versions {
 		if version != l.kind.Version && apierrors.IsNotFound(err) {

@@ -70,7 +70,7 @@ func addContainerFailures(out *model.Pod, pod *corev1.Pod) {
 		}
 
 		// Record a probe only for a pod that is not ready, and only the first one.
-		container, probe := pendingProbe(pod, status)
+		container, probe := probeBlockingReadiness(pod, status)
 		if probe == nil || out.NotReadyReason == "" || out.FailingProbe.Port != 0 {
 			continue
 		}

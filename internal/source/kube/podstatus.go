@@ -123,7 +123,7 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 	}
 
 	// The container is running, so a probe may be what keeps it from being ready.
-	container, probe := pendingProbe(pod, status)
+	container, probe := probeBlockingReadiness(pod, status)
 	if probe == nil {
 		return NotReadyCause{Message: "is not ready"}
 	}
@@ -136,9 +136,9 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 	return NotReadyCause{Message: prefix + " probe (" + description + ")"}
 }
 
-// pendingProbe returns a running container, and the probe that keeps it from becoming ready. The probe is nil if there
+// probeBlockingReadiness returns a running container, and the probe that keeps it from becoming ready. The probe is nil if there
 // is none.
-func pendingProbe(pod *corev1.Pod, status corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
+func probeBlockingReadiness(pod *corev1.Pod, status corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
 	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == status.Name })
 	if i < 0 || status.Ready || status.State.Waiting != nil || status.State.Terminated != nil {
 		return nil, nil

@@ -70,7 +70,7 @@ func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in sou
 func (w *watcher) watchByName(ctx context.Context, in source.Input, name model.ObjectName) {
 	in.Query = source.QueryByName(name)
 	store := newReflectorStore(w.queue, in)
-	store.name = name
+	store.watchedName = name
 
 	// There may be thousands of these watches, so they keep the longer default backoff of client-go.
 	w.newReflector(store, nil).RunWithContext(ctx)

@@ -71,7 +71,7 @@ func (r *restoreAwareLister) prepareList(ctx context.Context, opts metav1.ListOp
 	r.sawOutage = false
 
 	if isSpecificVersion(opts.ResourceVersion) {
-		lost, _ := r.isVersionLost(ctx, opts.ResourceVersion) // the list itself will report any error
+		lost, _ := r.isServerBehindVersion(ctx, opts.ResourceVersion) // the list itself will report any error
 		if lost {
 			opts.ResourceVersion = ""
 		}
@@ -82,7 +82,7 @@ func (r *restoreAwareLister) prepareList(ctx context.Context, opts metav1.ListOp
 // checkResumable returns nil if an interrupted watch can resume from version. Otherwise it returns an error that makes
 // the reflector list again, or wait and retry.
 func (r *restoreAwareLister) checkResumable(ctx context.Context, version string) error {
-	lost, err := r.isVersionLost(ctx, version)
+	lost, err := r.isServerBehindVersion(ctx, version)
 	switch {
 	case apierrors.IsTimeout(err): // the server is lagging, and a list would only add to its load
 		return apierrors.NewTooManyRequestsError(err.Error())
@@ -94,9 +94,9 @@ func (r *restoreAwareLister) checkResumable(ctx context.Context, version string)
 	return nil
 }
 
-// isVersionLost reports whether the API server is now behind a resource version that it returned earlier. It uses a
+// isServerBehindVersion reports whether the API server is now behind a resource version that it returned earlier. It uses a
 // consistent read, so that the cache of a lagging server is not mistaken for a restore.
-func (r *restoreAwareLister) isVersionLost(ctx context.Context, version string) (bool, error) {
+func (r *restoreAwareLister) isServerBehindVersion(ctx context.Context, version string) (bool, error) {
 	page, err := r.lister.List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil {
 		return false, err

@@ -20,20 +20,20 @@ import (
 // reflectorStore is a cache.ReflectorStore that retains no objects. It converts each object as it arrives, and queues
 // the result as an edit for the Builder.
 type reflectorStore struct {
-	queue     *editQueue
-	input     source.Input
-	name      model.ObjectName // the watched object, if the Input's objects are requested by name
-	goType    reflect.Type
-	throttled bool        // see editQueue.push
-	listed    atomic.Bool // a list has been received at least once
+	queue       *editQueue
+	input       source.Input
+	watchedName model.ObjectName // the watched object, if the Input's objects are requested by name
+	goType      reflect.Type
+	isThrottled bool        // see editQueue.push
+	hasListed   atomic.Bool // a list has been received at least once
 }
 
 func newReflectorStore(queue *editQueue, in source.Input) *reflectorStore {
 	return &reflectorStore{
-		queue:     queue,
-		input:     in,
-		goType:    reflect.TypeOf(in.NewObject()),
-		throttled: in.IsOneOf(source.EndpointSliceKind),
+		queue:       queue,
+		input:       in,
+		goType:      reflect.TypeOf(in.NewObject()),
+		isThrottled: in.IsOneOf(source.EndpointSliceKind),
 	}
 }
 
@@ -61,7 +61,7 @@ func (s *reflectorStore) Update(obj any) error {
 	if err != nil {
 		return err
 	}
-	s.queue.push(s.throttled, func(b *source.Batch) { s.input.Store(b, converted) })
+	s.queue.push(s.isThrottled, func(b *source.Batch) { s.input.Store(b, converted) })
 	return nil
 }
 
@@ -74,7 +74,7 @@ func (s *reflectorStore) Delete(obj any) error {
 	}
 
 	name := model.NameOf(obj.(source.Object))
-	s.queue.push(s.throttled, func(b *source.Batch) { s.input.Delete(b, name) })
+	s.queue.push(s.isThrottled, func(b *source.Batch) { s.input.Delete(b, name) })
 	return nil
 }
 
@@ -89,8 +89,8 @@ func (s *reflectorStore) Replace(list []any, _ string) error {
 		objects[i] = converted
 	}
 
-	s.listed.Store(true)
-	s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.name, objects, nil) })
+	s.hasListed.Store(true)
+	s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.watchedName, objects, nil) })
 	return nil
 }
 
@@ -105,8 +105,8 @@ func (s *reflectorStore) Transformer() cache.TransformFunc {
 // storePlaceholder implements source.ForbiddenFailClosed. It queues a placeholder for the forbidden objects, unless
 // they have been listed before.
 func (s *reflectorStore) storePlaceholder(readErr error) {
-	if !s.listed.Load() {
-		s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.name, nil, readErr) })
+	if !s.hasListed.Load() {
+		s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.watchedName, nil, readErr) })
 	}
 }
 
@@ -123,8 +123,8 @@ func (s *reflectorStore) reportForbidden(forbidden bool) {
 // Waking up for each event would cost as much again as applying the batches. The watch is therefore blocked until
 // shortly before the next batch, unless the events are too many to read in that time.
 type editQueue struct {
-	wake, wakeThrottled wake.Signal
-	throttleGate        chan struct{} // a semaphore; while it is held, pushing a throttled edit blocks
+	wakeUnthrottled, wakeThrottled wake.Signal
+	throttleGate                   chan struct{} // a semaphore; while it is held, pushing a throttled edit blocks
 
 	mu    sync.Mutex
 	edits []func(*source.Batch)
@@ -134,9 +134,9 @@ const (
 	// throttledBatchRate and throttledBatchBurst limit the batches of throttled edits. The rate is per second.
 	throttledBatchRate  = 2
 	throttledBatchBurst = 1000
-	// readWindow is how long before the next batch a blocked watch is allowed to read its pending events.
-	readWindow = 20 * time.Millisecond
-	// minLargeBatch is the batch size at which the watch is no longer blocked. Smaller batches fit easily into readWindow.
+	// pendingEventsReadTime is how long before the next batch a blocked watch is allowed to read its pending events.
+	pendingEventsReadTime = 20 * time.Millisecond
+	// minLargeBatch is the batch size at which the watch is no longer blocked. Smaller batches fit easily into pendingEventsReadTime.
 	minLargeBatch = 200
 )
 
@@ -144,12 +144,12 @@ const (
 const unthrottled = false
 
 func newEditQueue() *editQueue {
-	return &editQueue{wake: wake.New(), wakeThrottled: wake.New(), throttleGate: make(chan struct{}, 1)}
+	return &editQueue{wakeUnthrottled: wake.New(), wakeThrottled: wake.New(), throttleGate: make(chan struct{}, 1)}
 }
 
 // push queues an edit. For a throttled edit, it may block until shortly before the next batch.
 func (q *editQueue) push(throttled bool, edit func(*source.Batch)) {
-	signal := q.wake
+	signal := q.wakeUnthrottled
 	if throttled {
 		signal = q.wakeThrottled
 		// Block while waitForBatch holds the gate.
@@ -183,7 +183,7 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-q.wake:
+		case <-q.wakeUnthrottled:
 		case <-q.wakeThrottled:
 			// Wait until the rate limit allows the next batch. After a large batch, let the watch keep reading meanwhile.
 			reservation := limiter.Reserve()
@@ -205,18 +205,18 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 }
 
 // waitForBatch waits for delay, so that throttled edits can accumulate. If blockWatch is true, pushing a throttled edit
-// blocks until the last readWindow of the delay. It returns false if an unthrottled edit or the cancellation of ctx
+// blocks until the last pendingEventsReadTime of the delay. It returns false if an unthrottled edit or the cancellation of ctx
 // ends the wait early.
 func (q *editQueue) waitForBatch(ctx context.Context, delay time.Duration, blockWatch bool) (completed bool) {
-	if blockWatch && delay > readWindow {
+	if blockWatch && delay > pendingEventsReadTime {
 		q.throttleGate <- struct{}{}
-		completed = q.sleepUnlessWoken(ctx, delay-readWindow)
+		completed = q.sleepUnlessWoken(ctx, delay-pendingEventsReadTime)
 		<-q.throttleGate
 
 		if !completed {
 			return false
 		}
-		delay = readWindow
+		delay = pendingEventsReadTime
 	}
 	return q.sleepUnlessWoken(ctx, delay)
 }
@@ -226,7 +226,7 @@ func (q *editQueue) sleepUnlessWoken(ctx context.Context, delay time.Duration) (
 	select {
 	case <-ctx.Done():
 		return false
-	case <-q.wake:
+	case <-q.wakeUnthrottled:
 		return false
 	case <-time.After(delay):
 		return true

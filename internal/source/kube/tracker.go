@@ -40,11 +40,11 @@ type Tracker[V Policy | PolicySubject] struct {
 	convert func(source.Object) *V
 	notify  func()
 
-	mu             sync.Mutex
-	objects        map[model.ObjectName]*V
-	changed        map[model.ObjectName]*V
-	version        uint64        // resource version of the last event; 0 before the first list
-	versionChanged chan struct{} // closed and replaced when version changes
+	mu              sync.Mutex
+	objects         map[model.ObjectName]*V
+	changed         map[model.ObjectName]*V
+	resourceVersion uint64        // resource version of the last event; 0 before the first list
+	versionChanged  chan struct{} // closed and replaced when version changes
 }
 
 func newTracker[V Policy | PolicySubject](k source.Kind, notify func(), convert func(source.Object) *V) *Tracker[V] {
@@ -111,7 +111,7 @@ func (t *Tracker[V]) WaitForSync(ctx context.Context, lastWrite func(group, reso
 	minVersion := max(lastWrite(t.kind.Group, t.kind.Resource), 1)
 	for {
 		t.mu.Lock()
-		version := t.version
+		version := t.resourceVersion
 		versionChanged := t.versionChanged
 		t.mu.Unlock()
 
@@ -217,7 +217,7 @@ func (s trackerStore[V]) UpdateResourceVersion(version string) {
 
 	number, _ := strconv.ParseUint(version, 10, 64) // the API server's resource versions are numbers
 	// Store at least 1, because 0 means that the initial list has not been read.
-	s.version = max(number, 1)
+	s.resourceVersion = max(number, 1)
 
 	close(s.versionChanged)
 	s.versionChanged = make(chan struct{})

@@ -12,8 +12,8 @@ import (
 
 // Configuration combines MetalLB's custom resources and its ConfigMap into address pools and BGP peers.
 type Configuration struct {
-	pools          lastValid[*PoolObject]
-	advertisements lastValid[*AdvertisementObject]
+	pools          lastValidVersions[*PoolObject]
+	advertisements lastValidVersions[*AdvertisementObject]
 	bgp            bgpState
 
 	newestConfigMap *PoolConfig // nil if there is no ConfigMap
@@ -22,14 +22,14 @@ type Configuration struct {
 	objects       []model.ConfigObject
 	resolvedPools []model.Pool // in allocation order
 	notes         []model.ConfigNote
-	problem       string // errors in pools and L2Advertisements; BGP errors are left out, as they do not affect addresses
+	poolErrors    string // errors in pools and L2Advertisements; BGP errors are left out, as they do not affect addresses
 
 	configMapNoteCount int // notes about the ConfigMap so far; limited, because each note becomes an Event
 
-	namespace         string               // only objects in this namespace take effect
-	ignored           []model.ConfigObject // objects in other namespaces
-	hasPools          bool                 // the namespace contains IPAddressPools
-	hasPoolsElsewhere bool                 // other namespaces contain IPAddressPools
+	namespace             string               // only objects in this namespace take effect
+	otherNamespaceObjects []model.ConfigObject // objects in other namespaces
+	hasPools              bool                 // the namespace contains IPAddressPools
+	hasPoolsElsewhere     bool                 // other namespaces contain IPAddressPools
 }
 
 // maxIgnoredObjects bounds the work and the Events for the objects of one kind in other namespaces.
@@ -41,23 +41,23 @@ type convertedObject interface {
 	refAndError() (model.ConfigObject, error)
 }
 
-// lastValid holds the newest valid version of each object, so that an invalid edit does not break a working setup.
-type lastValid[T convertedObject] map[model.ObjectName]T
+// lastValidVersions holds the newest valid version of each object, so that an invalid edit does not break a working setup.
+type lastValidVersions[T convertedObject] map[model.ObjectName]T
 
 // update records the current objects, and returns the last valid version of each, sorted by name. It also lists the
 // objects in c.objects, and adds a note for each invalid one. Objects in other namespaces are only listed in c.ignored.
-func (lv lastValid[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
+func (lv lastValidVersions[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
 	maps.DeleteFunc(lv, func(name model.ObjectName, _ T) bool {
 		_, exists := current[name]
 		return !exists
 	})
 
-	maxIgnored := len(c.ignored) + maxIgnoredObjects
+	maxIgnored := len(c.otherNamespaceObjects) + maxIgnoredObjects
 	for _, name := range slices.SortedFunc(maps.Keys(current), model.ObjectName.Compare) {
 		object, err := current[name].refAndError()
 		if name.Namespace != c.namespace {
-			if len(c.ignored) < maxIgnored {
-				c.ignored = append(c.ignored, object)
+			if len(c.otherNamespaceObjects) < maxIgnored {
+				c.otherNamespaceObjects = append(c.otherNamespaceObjects, object)
 			}
 			continue
 		}
@@ -94,16 +94,16 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	c.objects = nil
 	c.resolvedPools = nil
 	c.notes = nil
-	c.ignored = nil
+	c.otherNamespaceObjects = nil
 	c.configMapNoteCount = 0
 	c.namespace = objs.Namespace
 
 	// update fills c.objects and c.ignored, which at this point contain only pools.
 	pools := c.pools.update(c, objs.AddressPools)
 	c.hasPools = len(c.objects) > 0
-	c.hasPoolsElsewhere = len(c.ignored) > 0
+	c.hasPoolsElsewhere = len(c.otherNamespaceObjects) > 0
 	advertisements := c.advertisements.update(c, objs.L2Advertisements)
-	c.problem = summarizeErrors(c.notes)
+	c.poolErrors = summarizeErrors(c.notes)
 
 	// If two pools overlap, the older one keeps the addresses.
 	slices.SortStableFunc(pools, func(a, b *PoolObject) int { return a.created.Compare(b.created) })
@@ -128,16 +128,16 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	}
 
 	c.resolveBGP(objs, config)
-	selectsPool := func(a *routeConfig, i int) bool { return a.selectsPool(pools[i]) }
-	c.addRoutes(c.bgp.routes, c.resolvedPools, selectsPool, objs.Nodes)
+	selectsPool := func(a *advertisementConfig, i int) bool { return a.selectsPool(pools[i]) }
+	c.attachAdvertisements(c.bgp.activeAdvertisements, c.resolvedPools, selectsPool, objs.Nodes)
 
-	// The ConfigMap's pools already have their advertisements. Run addRoutes on throwaway copies, only to get its notes.
+	// The ConfigMap's pools already have their advertisements. Run attachAdvertisements on throwaway copies, only to get its notes.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
 		copies[i].BGP = nil
 	}
-	namesPool := func(a *routeConfig, i int) bool { return a.pools[0] == copies[i].Name }
-	c.addRoutes(config.routes, copies, namesPool, objs.Nodes)
+	namesPool := func(a *advertisementConfig, i int) bool { return a.pools[0] == copies[i].Name }
+	c.attachAdvertisements(config.advertisements, copies, namesPool, objs.Nodes)
 }
 
 // compareAllocationOrder sorts pools with a serviceAllocation first, then by priority with 0 last, then by name.
@@ -150,13 +150,13 @@ func compareAllocationOrder(a, b *PoolObject) int {
 	)
 }
 
-// noteIgnored adds a note about each object in another namespace.
-func (c *Configuration) noteIgnored(l *model.LoadBalancing) {
+// noteOtherNamespaces adds a note about each object in another namespace.
+func (c *Configuration) noteOtherNamespaces(l *model.LoadBalancing) {
 	l.HasPoolsInOtherNamespaces = c.hasPoolsElsewhere
-	l.Objects = slices.Concat(l.Objects, c.ignored)
+	l.Objects = slices.Concat(l.Objects, c.otherNamespaceObjects)
 	l.Notes = slices.Clip(l.Notes)
 
-	for _, o := range c.ignored {
+	for _, o := range c.otherNamespaceObjects {
 		l.Notes = append(l.Notes, model.ConfigNote{
 			Object: o,
 			Reason: model.NotServed,

@@ -28,9 +28,9 @@ type advertisementSpec struct {
 	Communities      []string               `json:"communities"`
 }
 
-// routeConfig is a BGP advertisement and the pools that it selects. The communities of the embedded BGPAdvertisement
+// advertisementConfig is a BGP advertisement and the pools that it selects. The communities of the embedded BGPAdvertisement
 // are empty until withCommunities resolves them.
-type routeConfig struct {
+type advertisementConfig struct {
 	model.BGPAdvertisement
 	poolSelection
 	communities []string // as written in the spec: values or aliases
@@ -38,7 +38,7 @@ type routeConfig struct {
 
 // setAdvertisement validates the spec of a BGPAdvertisement and stores it in o.
 func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
-	o.advertisement = routeConfig{
+	o.advertisement = advertisementConfig{
 		poolSelection: poolSelection{pools: spec.Pools},
 		communities:   spec.Communities,
 		BGPAdvertisement: model.BGPAdvertisement{
@@ -88,9 +88,9 @@ func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 		}
 		switch {
 		case !ok:
-			out.err = fmt.Errorf("spec.communities[%d]: %.60q is neither a known alias nor %s", i, text, communityForms)
+			out.err = fmt.Errorf("spec.communities[%d]: %.60q is neither a known alias nor %s", i, text, communitySyntaxHint)
 			return &out
-		case c.large:
+		case c.isLarge:
 			a.LargeCommunities = append(a.LargeCommunities, c.parts)
 		default:
 			// A standard community packs its two 16-bit parts into one number.
@@ -107,17 +107,17 @@ func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 
 // community is a standard BGP community (two 16-bit parts) or a large community (three 32-bit parts).
 type community struct {
-	large bool
-	parts [3]uint32
+	isLarge bool
+	parts   [3]uint32
 }
 
-const communityForms = "a community, such as 64512:100 or large:64512:1:2"
+const communitySyntaxHint = "a community, such as 64512:100 or large:64512:1:2"
 
 // parseCommunity parses "A:B" or "large:A:B:C".
 func parseCommunity(text string) (c community, ok bool) {
 	count, bits := 2, 16
-	text, c.large = strings.CutPrefix(text, "large:")
-	if c.large {
+	text, c.isLarge = strings.CutPrefix(text, "large:")
+	if c.isLarge {
 		count, bits = 3, 32
 	}
 
@@ -140,13 +140,13 @@ type communitySpec struct {
 	} `json:"communities"`
 }
 
-// setAliases validates the spec of a Community and stores its aliases in o.
-func (o *BGPObject) setAliases(spec *communitySpec) error {
+// setCommunityAliases validates the spec of a Community and stores its aliases in o.
+func (o *BGPObject) setCommunityAliases(spec *communitySpec) error {
 	o.aliases = map[string]community{}
 	for i, alias := range spec.Aliases {
 		c, ok := parseCommunity(alias.Value)
 		if !ok {
-			return fmt.Errorf("spec.communities[%d].value: %.60q is not %s", i, alias.Value, communityForms)
+			return fmt.Errorf("spec.communities[%d].value: %.60q is not %s", i, alias.Value, communitySyntaxHint)
 		}
 		if _, twice := o.aliases[alias.Name]; twice {
 			return fmt.Errorf("spec.communities[%d].name: the alias %.60q is defined twice", i, alias.Name)

@@ -88,10 +88,10 @@ type peerEntry struct {
 	Other unknownKeys `yaml:",inline"`
 }
 
-type profileEntry struct {
-	Name  string      `yaml:"name"`
-	Spec  profileSpec `yaml:",inline"`
-	Other unknownKeys `yaml:",inline"`
+type bfdProfileEntry struct {
+	Name  string         `yaml:"name"`
+	Spec  bfdProfileSpec `yaml:",inline"`
+	Other unknownKeys    `yaml:",inline"`
 }
 
 type advertisementEntry struct {
@@ -106,8 +106,8 @@ type advertisementEntry struct {
 func (p *poolParser) parseBGP() {
 	aliases := p.parseCommunityAliases()
 	c := p.config
-	c.profiles = parseEntries(p, p.bgp.profiles, "bfd-profiles", func(o *BGPObject, e *profileEntry) error {
-		err := o.setProfile(&e.Spec)
+	c.profiles = parseEntries(p, p.bgp.profiles, "bfd-profiles", func(o *BGPObject, e *bfdProfileEntry) error {
+		err := o.setBFDProfile(&e.Spec)
 		o.profile.Name = e.Name
 		if e.Name == "" {
 			err = errors.New("a BFD profile has no name")
@@ -197,14 +197,14 @@ func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]co
 		if o.err == nil {
 			o.advertisement.Name = fmt.Sprintf("%s-%d", pool.Name, len(pool.BGP)+1)
 			pool.BGP = append(pool.BGP, o.advertisement.BGPAdvertisement)
-			p.config.routes = append(p.config.routes, o)
+			p.config.advertisements = append(p.config.advertisements, o)
 		}
 		return o.err
 	}
 
 	list := p.bgp.advertisements[pool.Name]
 	if isEmpty(list) {
-		_ = convert(&BGPObject{object: p.config.objectRef()}, &advertisementEntry{}) // the defaults are valid
+		_ = convert(&BGPObject{ref: p.config.objectRef()}, &advertisementEntry{}) // the defaults are valid
 		return
 	}
 	parseEntries(p, list, "bgp-advertisements", convert)
@@ -234,7 +234,7 @@ func (p *poolParser) parseCommunityAliases() map[string]community {
 		case isDuplicate:
 			p.recordBGPError(errorAt(name, "key %q is there twice", name.Value))
 		case !ok:
-			p.recordBGPError(errorAt(name, "%.60q is not %s", value, communityForms))
+			p.recordBGPError(errorAt(name, "%.60q is not %s", value, communitySyntaxHint))
 		default:
 			aliases[name.Value] = c
 		}
@@ -253,14 +253,14 @@ func parseEntries[E any](
 
 	err := decodeList(list, key, func(n *yaml.Node) error {
 		// YAML aliases can expand a small document enormously, so limit the size before decoding.
-		size := countNodes(n, maxBGPEntryNodes)
-		p.bgpNodeCount += max(size, minBGPEntryNodes)
-		if size > maxBGPEntryNodes || p.bgpNodeCount > maxBGPConfigNodes {
+		size := countYAMLNodes(n, maxBGPEntryYAMLNodes)
+		p.bgpYAMLNodeCount += max(size, minBGPEntryYAMLNodes)
+		if size > maxBGPEntryYAMLNodes || p.bgpYAMLNodeCount > maxBGPConfigYAMLNodes {
 			return errorAt(n, "%s are too large, so they are read only up to here", key)
 		}
 
 		var entry E
-		o := &BGPObject{object: p.config.objectRef(), created: p.created, line: n.Line}
+		o := &BGPObject{ref: p.config.objectRef(), created: p.created, line: n.Line}
 		if err := n.Decode(&entry); err != nil {
 			p.recordBGPError(rewordDecodeError(n, key, err))
 			return nil
@@ -284,19 +284,19 @@ var wrongTypePattern = regexp.MustCompile(`line (\d+): cannot unmarshal .* into 
 // password.
 func rewordDecodeError(n *yaml.Node, key string, err error) error {
 	if m := wrongTypePattern.FindStringSubmatch(err.Error() + "\n"); m != nil {
-		return fmt.Errorf("line %s: a value in %s must be %s", m[1], key, describeKind(m[2]))
+		return fmt.Errorf("line %s: a value in %s must be %s", m[1], key, describeGoKindForUser(m[2]))
 	}
 	return errorAt(n, "an entry of %s has a key twice, or mixes up a list, a mapping and a single value", key)
 }
 
-// countNodes returns the number of YAML nodes in n, with aliases expanded. It stops early once the count exceeds limit.
-func countNodes(n *yaml.Node, limit int) int {
+// countYAMLNodes returns the number of YAML nodes in n, with aliases expanded. It stops early once the count exceeds limit.
+func countYAMLNodes(n *yaml.Node, limit int) int {
 	count := 1
 	for _, child := range resolveAlias(n).Content {
 		if count > limit {
 			break
 		}
-		count += countNodes(child, limit-count)
+		count += countYAMLNodes(child, limit-count)
 	}
 	return count
 }

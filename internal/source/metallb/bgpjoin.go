@@ -16,12 +16,12 @@ import (
 
 // bgpState holds the BGP custom resources, and the peers and advertisements resolved from them.
 type bgpState struct {
-	peers, advertisements, profiles, communities lastValid[*BGPObject]
+	peers, advertisements, profiles, communities lastValidVersions[*BGPObject]
 
-	resolvedPeers []model.BGPPeer // sorted by name
-	peerNames     map[string]bool // names of all valid peers, including those not in resolvedPeers
-	routes        []*BGPObject    // the active advertisements
-	nodeSelectors model.Selectors // the node selectors of all peers and advertisements
+	resolvedPeers        []model.BGPPeer // sorted by name
+	peerNames            map[string]bool // names of all valid peers, including those not in resolvedPeers
+	activeAdvertisements []*BGPObject    // the active advertisements
+	nodeSelectors        model.Selectors // the node selectors of all peers and advertisements
 
 	// lastCompletePeers holds the last version of each peer whose Secret and BFDProfile both existed, so that a typo in a
 	// reference does not close a session.
@@ -33,10 +33,10 @@ type bgpState struct {
 
 func newBGPState() bgpState {
 	return bgpState{
-		peers:          lastValid[*BGPObject]{},
-		advertisements: lastValid[*BGPObject]{},
-		profiles:       lastValid[*BGPObject]{},
-		communities:    lastValid[*BGPObject]{},
+		peers:          lastValidVersions[*BGPObject]{},
+		advertisements: lastValidVersions[*BGPObject]{},
+		profiles:       lastValidVersions[*BGPObject]{},
+		communities:    lastValidVersions[*BGPObject]{},
 	}
 }
 
@@ -51,7 +51,7 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 		advertisements[name] = o.withCommunities(aliases)
 	}
 
-	c.bgp.routes = c.bgp.advertisements.update(c, advertisements)
+	c.bgp.activeAdvertisements = c.bgp.advertisements.update(c, advertisements)
 	profiles := append(c.bgp.profiles.update(c, objs.BFDProfiles), config.profiles...)
 	peers := c.bgp.peers.update(c, objs.BGPPeers)
 	if len(objs.ForbiddenResources) > 0 {
@@ -69,9 +69,9 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 	}
 
 	c.resolvePeers(objs, peers)
-	for _, o := range slices.Concat(peers, c.bgp.routes, profiles) {
+	for _, o := range slices.Concat(peers, c.bgp.activeAdvertisements, profiles) {
 		for _, text := range o.warnings {
-			c.noteNotServed(o, "%s", text)
+			c.noteNoEffect(o, "%s", text)
 		}
 	}
 
@@ -81,7 +81,7 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 
 	// Collect all node selectors, so that snapshots keep the node labels that they use.
 	c.bgp.nodeSelectors = nil
-	for _, o := range slices.Concat(peers, c.bgp.routes) {
+	for _, o := range slices.Concat(peers, c.bgp.activeAdvertisements) {
 		c.bgp.nodeSelectors = append(c.bgp.nodeSelectors, o.peer.Nodes...)
 		c.bgp.nodeSelectors = append(c.bgp.nodeSelectors, o.advertisement.Nodes...)
 	}
@@ -114,15 +114,15 @@ func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
 	c.bgp.needsSecrets = slices.ContainsFunc(copies, (*BGPObject).HasPasswordSecret)
 	for _, obj := range copies {
 		passwordProblem := c.resolvePassword(&obj.peer, secrets, objs)
-		profileProblem := c.resolveProfile(&obj.peer)
+		profileProblem := c.resolveBFDProfile(&obj.peer)
 		if problem := cmp.Or(passwordProblem, profileProblem); problem != "" {
 			// The Secret or the profile is unusable. Fall back to the last complete version of the same object, if there is one.
 			last, known := previous[obj.peer.Name]
 			if !known || last.Object != obj.peer.Object {
-				c.noteNotServed(obj, "no node opens a session with this peer, because %s", problem)
+				c.noteNoEffect(obj, "no node opens a session with this peer, because %s", problem)
 				continue
 			}
-			c.noteNotServed(obj, "%s, so the last complete version of this peer stays in force until the agents restart",
+			c.noteNoEffect(obj, "%s, so the last complete version of this peer stays in force until the agents restart",
 				problem)
 			obj.peer.BGPPeer = last
 		}
@@ -145,7 +145,7 @@ func (c *Configuration) mergeAliases(communities []*BGPObject) map[string]commun
 	aliases := map[string]community{}
 	for _, o := range communities {
 		for _, text := range o.warnings {
-			c.noteNotServed(o, "%s", text)
+			c.noteNoEffect(o, "%s", text)
 		}
 
 		var taken []string
@@ -158,7 +158,7 @@ func (c *Configuration) mergeAliases(communities []*BGPObject) map[string]commun
 		}
 
 		if len(taken) > 0 {
-			c.noteNotServed(o, "these aliases are not used, because an older Community defines them: %s", quoteFirstNames(taken))
+			c.noteNoEffect(o, "these aliases are not used, because an older Community defines them: %s", quoteFirstNames(taken))
 		}
 	}
 	return aliases
@@ -191,9 +191,9 @@ func (c *Configuration) resolvePassword(p *peerConfig, secrets map[model.ObjectN
 	return ""
 }
 
-// resolveProfile sets the peer's BFD profile, if it refers to one. It returns the reason if that fails, and ""
+// resolveBFDProfile sets the peer's BFD profile, if it refers to one. It returns the reason if that fails, and ""
 // otherwise.
-func (c *Configuration) resolveProfile(p *peerConfig) string {
+func (c *Configuration) resolveBFDProfile(p *peerConfig) string {
 	if p.profileName == "" {
 		return ""
 	}
@@ -226,14 +226,14 @@ func (c *Configuration) excludeDuplicateSessions(o *BGPObject, nodes map[model.O
 
 		p.Nodes = subtractSelectors(p.Nodes, older.Nodes)
 		if p.Nodes == nil {
-			c.noteNotServed(o, "this peer is not used, because the older peer %q is the same router", older.Name)
+			c.noteNoEffect(o, "this peer is not used, because the older peer %q is the same router", older.Name)
 			return false
 		}
 		duplicates = append(duplicates, older.Name)
 	}
 
 	if len(duplicates) > 0 {
-		c.noteNotServed(o, "this peer is not used on the nodes that an older peer for the same router selects: %s",
+		c.noteNoEffect(o, "this peer is not used on the nodes that an older peer for the same router selects: %s",
 			quoteFirstNames(duplicates))
 	}
 	return true

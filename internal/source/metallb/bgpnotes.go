@@ -14,12 +14,12 @@ import (
 // This file generates the notes about BGP settings that are valid, but have no effect in combination with other
 // objects.
 
-// noteNotServed adds a note that a part of an object has no effect. For a ConfigMap entry, the note includes the line.
-func (c *Configuration) noteNotServed(o *BGPObject, format string, v ...any) {
+// noteNoEffect adds a note that a part of an object has no effect. For a ConfigMap entry, the note includes the line.
+func (c *Configuration) noteNoEffect(o *BGPObject, format string, v ...any) {
 	if o.line > 0 {
 		format = fmt.Sprintf("line %d: %s", o.line, format)
 	}
-	c.addNotef(o.object, model.NotServed, format, v...)
+	c.addNotef(o.ref, model.NotServed, format, v...)
 }
 
 // noteAdvertisementPeers adds notes if an advertisement names unknown peers, or sets fields that do not apply to any of
@@ -38,14 +38,14 @@ func (c *Configuration) noteAdvertisementPeers(o *BGPObject) {
 	exists := func(name string) bool { return c.bgp.peerNames[name] }
 	missing := slices.DeleteFunc(slices.Clone(a.Peers), exists)
 	if len(missing) > 0 {
-		c.noteNotServed(o, "spec.peers: there is no valid BGPPeer %s", quoteFirstNames(missing))
+		c.noteNoEffect(o, "spec.peers: there is no valid BGPPeer %s", quoteFirstNames(missing))
 	}
 	if a.LocalPref != 0 && hasEBGP && !hasIBGP {
-		c.noteNotServed(o, "spec.localPref has no effect, because it is for iBGP, and all peers of "+
+		c.noteNoEffect(o, "spec.localPref has no effect, because it is for iBGP, and all peers of "+
 			"this advertisement are eBGP")
 	}
 	if a.Prepend != 0 && hasIBGP && !hasEBGP {
-		c.noteNotServed(o, "spec.asPathPrepend has no effect, because it is for eBGP, and all peers "+
+		c.noteNoEffect(o, "spec.asPathPrepend has no effect, because it is for eBGP, and all peers "+
 			"of this advertisement are iBGP")
 	}
 }
@@ -61,7 +61,7 @@ func (c *Configuration) noteIfNoNodeSelected(o *BGPObject, objs *Objects) {
 			return
 		}
 	}
-	c.noteNotServed(o, "spec.nodeSelectors select no node, so this peer has no session")
+	c.noteNoEffect(o, "spec.nodeSelectors select no node, so this peer has no session")
 }
 
 // noteUnusedMinimumTTL adds a note if a BFD profile sets minimumTtl, but only directly connected peers use the profile.
@@ -78,16 +78,16 @@ func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 		}
 	}
 	if o.profile.MinimumTTL != defaultMinimumTTL && hasDirectPeer && !hasMultiHopPeer {
-		c.noteNotServed(o, "spec.minimumTtl has no effect, because no peer of this profile has "+
+		c.noteNoEffect(o, "spec.minimumTtl has no effect, because no peer of this profile has "+
 			"spec.ebgpMultiHop")
 	}
 }
 
-// addRoutes appends each BGP advertisement to the pools that it selects, and adds notes about advertisements and pools
+// attachAdvertisements appends each BGP advertisement to the pools that it selects, and adds notes about advertisements and pools
 // that have no effect. selects reports whether an advertisement selects the pool with the given index.
-func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selects func(a *routeConfig, pool int) bool,
+func (c *Configuration) attachAdvertisements(advertisements []*BGPObject, pools []model.Pool, selects func(a *advertisementConfig, pool int) bool,
 	nodes map[model.ObjectName]*model.Node) {
-	for _, o := range routes {
+	for _, o := range advertisements {
 		c.noteAdvertisementPeers(o)
 
 		a := &o.advertisement
@@ -109,15 +109,15 @@ func (c *Configuration) addRoutes(routes []*BGPObject, pools []model.Pool, selec
 		}
 
 		if !selectsAnyPool && len(a.pools) > 0 {
-			c.noteNotServed(o, "this advertisement has no effect, because there is no valid IPAddressPool %s",
+			c.noteNoEffect(o, "this advertisement has no effect, because there is no valid IPAddressPool %s",
 				quoteFirstNames(a.pools))
 		} else if !selectsAnyPool {
-			c.noteNotServed(o, "this advertisement has no effect, because it selects no IPAddressPool")
+			c.noteNoEffect(o, "this advertisement has no effect, because it selects no IPAddressPool")
 		}
 
 		for _, text := range []string{aggregateNote, conflictNote} {
 			if text != "" {
-				c.noteNotServed(o, "%s", text)
+				c.noteNoEffect(o, "%s", text)
 			}
 		}
 	}

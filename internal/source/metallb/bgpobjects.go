@@ -17,7 +17,7 @@ import (
 // BGPObject is a converted BGPPeer, BGPAdvertisement, BFDProfile or Community. Its references to other objects are not
 // resolved yet.
 type BGPObject struct {
-	object    model.ConfigObject
+	ref       model.ConfigObject
 	created   time.Time
 	line      int // line in the ConfigMap; 0 for a custom resource
 	err       error
@@ -26,20 +26,20 @@ type BGPObject struct {
 
 	// Only the field for the object's kind is set.
 	peer          peerConfig
-	advertisement routeConfig
+	advertisement advertisementConfig
 	profile       model.BFDProfile
 	aliases       map[string]community
 }
 
-func (o *BGPObject) refAndError() (model.ConfigObject, error) { return o.object, o.err }
+func (o *BGPObject) refAndError() (model.ConfigObject, error) { return o.ref, o.err }
 
 // InvalidBGPObject returns a placeholder for an object that cannot be decoded.
 func InvalidBGPObject(o model.ConfigObject, err error) *BGPObject {
-	return &BGPObject{object: o, err: err}
+	return &BGPObject{ref: o, err: err}
 }
 
 // Name returns the name of the object.
-func (o *BGPObject) Name() model.ObjectName { return o.object.Name }
+func (o *BGPObject) Name() model.ObjectName { return o.ref.Name }
 
 // HasPasswordSecret reports whether the object is a BGPPeer with a passwordSecret. Secrets need to be read only if such
 // a peer exists.
@@ -53,16 +53,16 @@ func (o *BGPObject) warnf(format string, v ...any) {
 // DecodeBGPObject converts a BGPPeer, BGPAdvertisement, BFDProfile or Community. It has no side effects. It handles
 // both versions of BGPPeer, because the fields of v1beta1 are a subset of v1beta2.
 func DecodeBGPObject(u *unstructured.Unstructured) *BGPObject {
-	o := &BGPObject{object: unstructuredRef(u), created: u.GetCreationTimestamp().UTC()}
+	o := &BGPObject{ref: unstructuredRef(u), created: u.GetCreationTimestamp().UTC()}
 	switch u.GetKind() {
 	case "BGPPeer":
 		decodeSpec(u, o, o.setPeer)
 	case "BGPAdvertisement":
 		decodeSpec(u, o, o.setAdvertisement)
 	case "BFDProfile":
-		decodeSpec(u, o, o.setProfile)
+		decodeSpec(u, o, o.setBFDProfile)
 	case "Community":
-		decodeSpec(u, o, o.setAliases)
+		decodeSpec(u, o, o.setCommunityAliases)
 	}
 	return o
 }
@@ -96,13 +96,13 @@ func decodeCustomResource[T any](object map[string]any, to *T) (unknown []error,
 
 	unknown, err = strictjson.UnmarshalStrict(text, to, strictjson.DisallowUnknownFields)
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		err = fmt.Errorf("%s must be %s, not %s", typeErr.Field, describeKind(typeErr.Type.Kind().String()), typeErr.Value)
+		err = fmt.Errorf("%s must be %s, not %s", typeErr.Field, describeGoKindForUser(typeErr.Type.Kind().String()), typeErr.Value)
 	}
 	return unknown, err
 }
 
-// describeKind describes a reflect.Kind in words that the author of a YAML file understands.
-func describeKind(kind string) string {
+// describeGoKindForUser describes a reflect.Kind in words that the author of a YAML file understands.
+func describeGoKindForUser(kind string) string {
 	switch kind {
 	case "string":
 		return "a string"

@@ -62,7 +62,7 @@ func (o *BGPObject) setPeer(spec *peerSpec) error {
 		profileName: spec.BFDProfile,
 		BGPPeer: model.BGPPeer{
 			Name:      o.Name().Name,
-			Object:    o.object,
+			Object:    o.ref,
 			DisableMP: spec.DisableMP,
 			Session: model.BGPSession{
 				Port:            cmp.Or(spec.Port, defaultBGPPort),
@@ -218,8 +218,8 @@ func (o *BGPObject) checkPassword(spec *peerSpec) error {
 	return nil
 }
 
-// profileSpec is the spec of a BFDProfile, or a profile in the ConfigMap. The intervals are in milliseconds.
-type profileSpec struct {
+// bfdProfileSpec is the spec of a BFDProfile, or a profile in the ConfigMap. The intervals are in milliseconds.
+type bfdProfileSpec struct {
 	Receive      *uint32 `json:"receiveInterval" yaml:"receive-interval"`
 	Transmit     *uint32 `json:"transmitInterval" yaml:"transmit-interval"`
 	Multiplier   *uint32 `json:"detectMultiplier" yaml:"detect-multiplier"`
@@ -229,8 +229,8 @@ type profileSpec struct {
 	Passive      bool    `json:"passiveMode" yaml:"passive-mode"`
 }
 
-// setProfile validates the spec of a BFDProfile and stores it in o. It returns the first error.
-func (o *BGPObject) setProfile(spec *profileSpec) (err error) {
+// setBFDProfile validates the spec of a BFDProfile and stores it in o. It returns the first error.
+func (o *BGPObject) setBFDProfile(spec *bfdProfileSpec) (err error) {
 	// checkedNumber applies the default and checks the range. It stores the first error in the result err.
 	checkedNumber := func(field string, value *uint32, defaultValue, minValue, maxValue uint32) uint32 {
 		n := ptr.Deref(value, defaultValue)

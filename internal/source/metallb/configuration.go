@@ -38,8 +38,8 @@ type Objects struct {
 // NewConfiguration returns an empty Configuration.
 func NewConfiguration() *Configuration {
 	return &Configuration{
-		pools:          lastValid[*PoolObject]{},
-		advertisements: lastValid[*AdvertisementObject]{},
+		pools:          lastValidVersions[*PoolObject]{},
+		advertisements: lastValidVersions[*AdvertisementObject]{},
 		bgp:            newBGPState(),
 	}
 }
@@ -74,7 +74,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 		l.Pools = c.resolvedPools
 		l.Objects = c.objects
 		l.Notes = c.notes
-		l.Problem = c.problem
+		l.Problem = c.poolErrors
 		// IPAddressPools take precedence, but Services keep the addresses that they have from the ConfigMap.
 		if config != nil {
 			c.addReplacedConfigMap(l)
@@ -90,7 +90,7 @@ func (c *Configuration) Populate(l *model.LoadBalancing, namespace string, defau
 			})
 		}
 	}
-	c.noteIgnored(l)
+	c.noteOtherNamespaces(l)
 }
 
 // addReplacedConfigMap adds the pools of a ConfigMap that IPAddressPools have replaced, and a note that asks the user

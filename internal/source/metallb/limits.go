@@ -11,7 +11,7 @@ const (
 
 // These limits apply to the BGP sections of MetalLB's ConfigMap. They count YAML nodes, with aliases expanded.
 const (
-	maxBGPConfigNodes = 100_000
-	maxBGPEntryNodes  = 5_000
-	minBGPEntryNodes  = 50 // a smaller entry is counted as this size
+	maxBGPConfigYAMLNodes = 100_000
+	maxBGPEntryYAMLNodes  = 5_000
+	minBGPEntryYAMLNodes  = 50 // a smaller entry is counted as this size
 )

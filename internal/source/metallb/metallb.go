@@ -74,7 +74,7 @@ type PoolObject struct {
 
 // AdvertisementObject is a converted L2Advertisement that has not been matched with pools yet.
 type AdvertisementObject struct {
-	object        model.ConfigObject
+	ref           model.ConfigObject
 	advertisement model.L2Advertisement
 	poolSelection
 	err error
@@ -82,7 +82,7 @@ type AdvertisementObject struct {
 
 func (o *PoolObject) refAndError() (model.ConfigObject, error) { return o.pool.Object, o.err }
 
-func (o *AdvertisementObject) refAndError() (model.ConfigObject, error) { return o.object, o.err }
+func (o *AdvertisementObject) refAndError() (model.ConfigObject, error) { return o.ref, o.err }
 
 // ConvertAddressPool validates and converts an IPAddressPool. It has no side effects.
 func ConvertAddressPool(o *IPAddressPool) *PoolObject {
@@ -137,7 +137,7 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 func ConvertL2Advertisement(o *L2Advertisement) *AdvertisementObject {
 	spec := &o.Spec
 	out := &AdvertisementObject{
-		object:        newObjectRef("L2Advertisement", o),
+		ref:           newObjectRef("L2Advertisement", o),
 		poolSelection: poolSelection{pools: spec.IPAddressPools},
 		advertisement: model.L2Advertisement{Name: o.Name, Interfaces: spec.Interfaces},
 	}
@@ -235,11 +235,11 @@ func InvalidPool(o model.ConfigObject, err error) *PoolObject {
 
 // InvalidAdvertisement returns a placeholder for an L2Advertisement that cannot be decoded.
 func InvalidAdvertisement(o model.ConfigObject, err error) *AdvertisementObject {
-	return &AdvertisementObject{object: o, err: err}
+	return &AdvertisementObject{ref: o, err: err}
 }
 
 // Name returns the name of the IPAddressPool.
 func (o *PoolObject) Name() model.ObjectName { return o.pool.Object.Name }
 
 // Name returns the name of the L2Advertisement.
-func (o *AdvertisementObject) Name() model.ObjectName { return o.object.Name }
+func (o *AdvertisementObject) Name() model.ObjectName { return o.ref.Name }

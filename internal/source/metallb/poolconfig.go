@@ -32,9 +32,9 @@ type PoolConfig struct {
 	// BGPErrors are the errors in the BGP sections. Unlike Err, they leave the pools and the other entries usable.
 	BGPErrors []string
 
-	Name                    model.ObjectName // the ConfigMap's name
-	UID                     string
-	peers, profiles, routes []*BGPObject
+	Name                            model.ObjectName // the ConfigMap's name
+	UID                             string
+	peers, profiles, advertisements []*BGPObject
 }
 
 // shouldReplace reports whether c should replace the active configuration. Either may be nil. A version with BGP errors
@@ -127,9 +127,9 @@ type poolParser struct {
 	config     *PoolConfig
 	rangeCount int // address ranges in all pools so far
 
-	created      time.Time // the ConfigMap's creation time
-	bgp          bgpSections
-	bgpNodeCount int // YAML nodes in the BGP entries so far
+	created          time.Time // the ConfigMap's creation time
+	bgp              bgpSections
+	bgpYAMLNodeCount int // YAML nodes in the BGP entries so far
 }
 
 // noteUnused records that the part of the configuration at n has no effect.
