@@ -58,8 +58,8 @@ func parseAddressRequest(
 // three, and MetalLB writes the last one.
 var metalLBAnnotationNames = []string{"address-pool", "allow-shared-ip", "loadBalancerIPs", "ip-allocated-from-pool"}
 
-// otherLoadBalancerAnnotations are the annotations that request addresses from kube-vip and Cilium, each with its MetalLB
-// equivalent.
+// otherLoadBalancerAnnotations are the annotations that request addresses from kube-vip and Cilium, each with its
+// MetalLB equivalent.
 var otherLoadBalancerAnnotations = []struct{ key, metalLBName string }{
 	{"kube-vip.io/loadbalancerIPs", "loadBalancerIPs"},
 	{"lbipam.cilium.io/ips", "loadBalancerIPs"},
@@ -74,7 +74,7 @@ func findIgnoredAnnotations(svc *corev1.Service) model.Findings {
 	var warnings model.Warnings
 	for _, foreign := range otherLoadBalancerAnnotations {
 		value := strings.TrimSpace(svc.Annotations[foreign.key])
-		// There is no warning if MetalLB's annotation has the same value.
+		// Do not warn if the Service also has the equivalent MetalLB annotation, with the same value.
 		if value != "" && value != metalLBAnnotation(svc, foreign.metalLBName) {
 			warnings.Add(model.ForeignAnnotation.Findingf("minato does not read annotation %s; use %s%s",
 				foreign.key, metalLBPrefixes[0], foreign.metalLBName))

@@ -9,14 +9,14 @@ import (
 // agentTracker counts the live agents on each node, using the endpoints of the agents' Service. During a rolling
 // update, a node has two agents.
 type agentTracker struct {
-	countedSlices    []*SliceObject // EndpointSlices that liveAgentsByNode includes
-	numStaticNodes   int            // number of AdminRestrictions.AgentNodes that liveAgentsByNode includes
-	liveAgentsByNode map[string]int // number of live backends, by node name
+	countedSlices    []*SliceObject // the EndpointSlices that are counted in liveAgentsByNode
+	numStaticNodes   int            // how many of AdminRestrictions.AgentNodes are counted already
+	liveAgentsByNode map[string]int
 }
 
 // commitAgents updates the nodes whose agent has started or stopped. It reads only the EndpointSlices that changed.
 func (j *joiner) commitAgents(e *model.Editor) {
-	// Once the Service is deleted, ignore all of its EndpointSlices, although they disappear only one by one.
+	// Treat a deleted Service as having no EndpointSlices, even if some of them have not been deleted yet.
 	var current []*SliceObject
 	if rec := j.services[j.Restrictions.AgentService]; rec != nil && rec.object != nil {
 		current = rec.slices
@@ -25,7 +25,7 @@ func (j *joiner) commitAgents(e *model.Editor) {
 		return
 	}
 
-	// Count the newly appended static nodes, subtract the EndpointSlices that are gone, and add the new ones.
+	// Compute how the number of agents changes on each node.
 	deltaByNode := map[string]int{}
 	for _, node := range j.Restrictions.AgentNodes[j.agents.numStaticNodes:] {
 		deltaByNode[node]++
@@ -45,8 +45,8 @@ func (j *joiner) commitAgents(e *model.Editor) {
 	j.agents.numStaticNodes = len(j.Restrictions.AgentNodes)
 }
 
-// countAgents adds delta to byNode for each live agent in endpointSlices, skipping the slices in skip. A terminating
-// agent counts as long as it is serving, because the slice with its replacement may arrive later.
+// countAgents adds delta to byNode for each live agent in endpointSlices, except in the slices listed in skip. A
+// terminating agent counts while it is still serving, because its replacement may appear only in a later update.
 func countAgents(byNode map[string]int, endpointSlices, skip []*SliceObject, delta int) {
 	for _, s := range endpointSlices {
 		if slices.Contains(skip, s) {
@@ -60,22 +60,23 @@ func countAgents(byNode map[string]int, endpointSlices, skip []*SliceObject, del
 	}
 }
 
-// FindAgentService searches all namespaces for the agents' Service. It returns the oldest match, or the zero name if
-// there is none. Anyone can create a Service with this name, so agents must not call it. It is for callers that do not
-// know the agents' namespace.
+// FindAgentService returns the name of the oldest headless Service called model.AgentServiceName in any namespace, or
+// the zero name. It is a guess for callers that do not know the agents' namespace. Agents must not use it, because
+// anyone can create a Service with that name.
 func FindAgentService(s *model.Snapshot) model.ServiceName {
-	oldest := &model.Service{}
+	var oldest *model.Service
 	for namespace := range s.Namespaces() {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})
 		if svc == nil || !svc.Headless {
 			continue
 		}
-
-		// Only headless Services match, so oldest is not headless until one has been found.
-		isFirstMatch := !oldest.Headless
-		if isFirstMatch || svc.Created.Before(oldest.Created) {
+		if oldest == nil || svc.Created.Before(oldest.Created) {
 			oldest = svc
 		}
+	}
+
+	if oldest == nil {
+		return model.ServiceName{}
 	}
 	return oldest.Name
 }

@@ -18,8 +18,9 @@ func authHeadersConfigMap(ing *model.Ingress) model.ObjectName {
 	return model.ObjectName{}
 }
 
-// addAuthRequestHeaders adds the headers from the auth-proxy-set-headers ConfigMap to an Ingress's authentication requests.
-// The authentication server may depend on them, so the Ingress fails closed if they are unusable, as in ingress-nginx.
+// addAuthRequestHeaders adds the headers from the auth-proxy-set-headers ConfigMap to an Ingress's authentication
+// requests. The authentication server may depend on them, so the Ingress fails closed if they are unusable, as in
+// ingress-nginx.
 func (j *joiner) addAuthRequestHeaders(ing *model.Ingress) {
 	name := authHeadersConfigMap(ing)
 	if name == (model.ObjectName{}) {
@@ -36,7 +37,7 @@ func (j *joiner) addAuthRequestHeaders(ing *model.Ingress) {
 		return
 	}
 
-	// Copies of the Ingress share the policy, so copy each level before changing it.
+	// Other copies of the Ingress point to the same structs, so modify copies.
 	access := *ing.Policy().Access
 	external := *access.External
 	external.RequestHeaders = append(headers, external.RequestHeaders...)

@@ -61,10 +61,10 @@ type Builder struct {
 
 	mu     sync.Mutex // guards the fields below
 	joiner joiner
-	// joined is the latest snapshot that was built from the objects as they are. The published snapshot differs if
-	// planning an object has panicked: it then has a replacement, such as the object's last good version.
+	// joined is the latest snapshot of the unmodified objects. It is published as is, unless an object makes planning
+	// panic. The published snapshot then has a replacement for that object, such as its last good version.
 	joined     *model.Snapshot
-	quarantine quarantine // the parts of joined that are replaced in the published snapshot
+	quarantine quarantine // the objects that make planning panic
 }
 
 // NewBuilder returns an empty Builder.

@@ -84,7 +84,7 @@ func (j *joiner) resolveTLSVerification(ing *model.Ingress) {
 		return
 	}
 
-	// Copies of the Ingress share the policy, so copy it before changing it.
+	// Other copies of the Ingress point to the same TLS policy, so modify a copy.
 	tlsPolicy := *ing.Policy().TLS
 	ing.EditPolicy().TLS = &tlsPolicy
 
@@ -96,9 +96,10 @@ func (j *joiner) resolveTLSVerification(ing *model.Ingress) {
 	}
 }
 
-// lookupCABundle returns the CAs and the certificate of a Secret that an annotation of ing refers to. It also records
-// in ing if the Secret must be requested by name. With TakeOverAll, as in `migrate ingress`, Secrets are not read, so
-// it only checks the namespace and returns nil for both.
+// lookupCABundle returns the CAs and the certificate in a Secret that an annotation of ing refers to. If the Secret is
+// not among the watched TLS Secrets, it is added to the Ingress's SecretsByName, so that it gets fetched.
+//
+// With TakeOverAll, Secrets are not read. The function then only checks the namespace, and returns nil values.
 func (j *joiner) lookupCABundle(
 	ing *model.Ingress, name model.ObjectName,
 ) (*model.CABundle, *model.Certificate, error) {
@@ -112,7 +113,7 @@ func (j *joiner) lookupCABundle(
 		return nil, nil, nil
 	}
 
-	// Only Secrets of type kubernetes.io/tls are listed. Any other Secret must be requested by name.
+	// Only Secrets of type kubernetes.io/tls are watched by default. Any other Secret must be fetched by name.
 	if j.Secrets.byName[name] == nil {
 		ing.EditPolicy().TLS.SecretsByName = append(slices.Clip(ing.Policy().TLS.SecretsByName), name)
 	}
@@ -152,7 +153,7 @@ func (j *joiner) resolveClientCAs(ing *model.Ingress) {
 
 // resolveBackendTLSSecret resolves the CAs and the client certificate for connections to backends (proxy-ssl-secret).
 func (j *joiner) resolveBackendTLSSecret(ing *model.Ingress) {
-	// Copies of the Ingress share the policy, so work on a copy.
+	// Other copies of the Ingress point to the same BackendTLS, so modify a copy.
 	backend := *ing.Policy().TLS.BackendTLS
 	ing.EditPolicy().TLS.BackendTLS = &backend
 
@@ -164,12 +165,11 @@ func (j *joiner) resolveBackendTLSSecret(ing *model.Ingress) {
 	switch {
 	case err == nil, certWithoutCAs && !takenOver && !backend.Verify:
 		// The Secret has everything that is needed.
-	case certWithoutCAs && takenOver: // ingress-nginx uses only the server name in this case
+	case certWithoutCAs && takenOver: // without ca.crt, ingress-nginx applies only the server name
 		backend = model.BackendTLS{Secret: backend.Secret, ServerName: backend.ServerName, SendSNI: backend.SendSNI}
 		ing.Findings.Add(model.SecretUnusable.Sharedf("backends get no client certificate and are not verified, because "+
 			"Secret %s has no key ca.crt", backend.Secret))
 	case takenOver || backend.Verify:
-		// The Secret is unusable, and either verification was requested or the class was taken over.
 		failClosedForSecret(ing, "proxy-ssl-secret", backend.Secret, err)
 		ing.EditPolicy().TLS.BackendTLS = nil
 		return
@@ -179,7 +179,6 @@ func (j *joiner) resolveBackendTLSSecret(ing *model.Ingress) {
 		ing.EditPolicy().TLS.BackendTLS = nil
 	}
 
-	// VerifiesBackends would make the other Ingresses of the same hosts fail closed. That is wanted only if this Ingress
-	// failed closed above.
+	// The Secret did not make this Ingress fail closed, so other Ingresses of its hosts must not fail closed either.
 	ing.Server.VerifiesBackends = false
 }

@@ -117,7 +117,7 @@ func (s *SecretObject) equal(other *SecretObject) bool {
 // IngressClassObject is a converted IngressClass.
 type IngressClassObject struct {
 	Name   string
-	Served bool // spec.controller names minato
+	Served bool // spec.controller is minato's controller name
 
 	controller string
 	parameters model.ObjectRef // zero if spec.parameters is not set

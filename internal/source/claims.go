@@ -26,12 +26,12 @@ type claim struct {
 // resolves its conflicts with claims on the address of one node.
 type claimTable struct {
 	holders      map[claim]*serviceRecord
-	contenders   map[claim][]*serviceRecord // Services that lost the claim, by priority; never an empty list
-	systemOwners map[claim]string           // the cluster component that uses the address
+	contenders   map[claim][]*serviceRecord // Services that lost the claim, highest priority first
+	systemOwners map[claim]string           // addresses that the cluster reserves, and for which component
 	// overlaps contains the claims on a node's address whose port is also claimed as a NodePort.
 	overlaps map[claim]struct{}
 
-	dirtyServices    map[*serviceRecord]struct{} // Services whose held frontends may have changed since clearChanges
+	dirtyServices    map[*serviceRecord]struct{} // Services that may have won or lost an address since clearChanges
 	conflictsChanged bool                        // the conflicts may have changed since clearChanges
 }
 
@@ -44,8 +44,8 @@ func newClaimTable() claimTable {
 	}
 }
 
-// comparePriority orders two Services that compete for c. The result is negative if a wins. The first two criteria are
-// negated, because their higher value wins.
+// comparePriority orders two Services that compete for c, by the rules listed at claimTable. The result is negative if
+// a wins.
 func (c claim) comparePriority(a, b *serviceRecord) int {
 	byClusterIP := -model.CompareBool(c.isClusterIP(a), c.isClusterIP(b))
 	byAllocation := -cmp.Compare(c.allocationRank(a), c.allocationRank(b))
@@ -53,9 +53,9 @@ func (c claim) comparePriority(a, b *serviceRecord) int {
 	return cmp.Or(byClusterIP, byAllocation, byAge)
 }
 
-// allocationRank ranks a Service by whether the claimed address is in its load balancer status. The higher rank wins. A
-// status written by a cloud controller gets the middle rank, because such a Service can change its ports without being
-// moved to another address.
+// allocationRank ranks how strong a Service's claim to the address is. The higher rank wins. It is 0 if the address is
+// not in the Service's load balancer status, and normally 2 if it is. It is 1 if a cloud controller wrote that status,
+// because such a Service keeps its address even when it changes to a port that is already in use.
 func (c claim) allocationRank(rec *serviceRecord) int {
 	switch {
 	case !slices.Contains(rec.object.LoadBalancerAddrs, c.addr.Addr()):
@@ -71,7 +71,8 @@ func (c claim) isClusterIP(rec *serviceRecord) bool {
 	return slices.Contains(rec.object.ClusterIPs, c.addr.Addr())
 }
 
-// setSystemOwners replaces the addresses that the cluster itself uses, and marks the affected Services as dirty.
+// setSystemOwners replaces the addresses that the cluster reserves for itself. Services that gain or lose an address as
+// a result are added to dirtyServices.
 func (t *claimTable) setSystemOwners(next map[claim]string) {
 	for _, owners := range []map[claim]string{t.systemOwners, next} {
 		for c := range owners {
@@ -90,7 +91,7 @@ func (t *claimTable) addService(rec *serviceRecord) {
 
 	for _, f := range rec.object.Frontends {
 		c := claim{f.Addr, f.Protocol}
-		// A claim on an address that the cluster itself uses is a conflict too.
+		// Claiming an address that the cluster reserves adds a conflict.
 		t.conflictsChanged = t.conflictsChanged || t.systemOwners[c] != ""
 
 		holder := t.holders[c]
@@ -118,7 +119,7 @@ func (t *claimTable) addService(rec *serviceRecord) {
 func (t *claimTable) removeService(rec *serviceRecord) {
 	for _, f := range rec.object.Frontends {
 		c := claim{f.Addr, f.Protocol}
-		// A claim on an address that the cluster itself uses was a conflict too.
+		// Releasing an address that the cluster reserves removes a conflict.
 		t.conflictsChanged = t.conflictsChanged || t.systemOwners[c] != ""
 
 		waiting := t.contenders[c]
@@ -143,8 +144,9 @@ func (t *claimTable) removeService(rec *serviceRecord) {
 	}
 }
 
-// systemOwner returns the cluster component that uses the claimed address, or "" if a Service may use it. A ClusterIP
-// always belongs to its Service, because agents that reach the API through the Service "kubernetes" need its DNAT.
+// systemOwner returns the cluster component for which the claimed address is reserved, or "" if a Service may use it. A
+// ClusterIP is never reserved: agents may reach the API at the ClusterIP of the Service "kubernetes", which works only
+// if that Service is programmed.
 func (t *claimTable) systemOwner(c claim) string {
 	if holder := t.holders[c]; holder != nil && c.isClusterIP(holder) {
 		return ""
@@ -169,10 +171,10 @@ func (t *claimTable) heldFrontends(rec *serviceRecord) []model.Frontend {
 func (t *claimTable) listConflicts() []model.Conflict {
 	conflicts := t.overlapConflicts()
 
-	// Addresses lost to another Service.
+	// Report the Services that lost an address to another Service.
 	for c, losers := range t.contenders {
 		if t.systemOwner(c) != "" || t.losesToNodePort(c) {
-			// The conflict is reported by overlapConflicts, or by the loop below.
+			// Losses to a reserved address or to a NodePort are reported separately.
 			continue
 		}
 
@@ -189,7 +191,7 @@ func (t *claimTable) listConflicts() []model.Conflict {
 		}
 	}
 
-	// Addresses lost to the cluster itself.
+	// Report the Services that want an address that the cluster reserves.
 	for c, owner := range t.systemOwners {
 		if t.holders[c] == nil || t.systemOwner(c) == "" {
 			continue

@@ -16,7 +16,7 @@ type Conversion[T any] struct {
 	value    T
 	isUsable bool               // value is valid and should be stored
 	failure  *conversionFailure // set if the object must be quarantined
-	err      error              // see Converted.Err
+	err      error              // returned by Err
 }
 
 // IsUsable implements Converted.
@@ -126,7 +126,7 @@ func StoreAll[T any](b *Batch, objects *Objects[T], conversions []Conversion[T])
 	values := make([]T, 0, len(conversions))
 	for _, c := range conversions {
 		if c.failure != nil {
-			// Store quarantines the object and stores its fallback, if there is one. Keep that fallback in the new list.
+			// Store replaces the object with its fallback, if it has one. Read that back, so that Replace keeps it.
 			Store(b, objects, c)
 			c.value, c.isUsable = objects.byName[c.name]
 		}

@@ -81,7 +81,7 @@ func mergeDNSConfig(main, custom *DNSConfigMap) *model.DNSConfig {
 		return nil
 	}
 
-	// Events about the configuration as a whole must be attached to a ConfigMap that exists.
+	// ConfigMaps["Corefile"] names the ConfigMap that receives Events about the whole configuration, so it must exist.
 	if main == nil {
 		config.ConfigMaps["Corefile"] = custom.name.Name
 	}

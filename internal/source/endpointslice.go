@@ -99,9 +99,9 @@ func convertBackends(slice *discoveryv1.EndpointSlice, warnings *model.Warnings)
 	return backends
 }
 
-// sliceManager returns the controller that manages an EndpointSlice. If the slice mirrors an Endpoints object that was
-// generated from a selector, it returns the selector controller. Such a slice is left behind when the Service loses its
-// selector, just like the slices of that controller.
+// sliceManager returns the name of the controller that manages an EndpointSlice. A slice that mirrors a selector-based
+// Endpoints object counts as managed by model.SelectorController, because both kinds of slice are left behind when the
+// Service loses its selector.
 func sliceManager(slice *discoveryv1.EndpointSlice) string {
 	manager := slice.Labels[discoveryv1.LabelManagedBy]
 	endpointsManager := slice.Labels["endpoints.kubernetes.io/managed-by"]
@@ -111,9 +111,9 @@ func sliceManager(slice *discoveryv1.EndpointSlice) string {
 	return manager
 }
 
-// isHiddenFromProxies reports whether the label service.kubernetes.io/headless hides an EndpointSlice from proxies. The
-// label is ignored on slices of the built-in controllers, which do not remove it when a headless Service gets a
-// ClusterIP. For these slices, the Service itself says whether it is headless.
+// isHiddenFromProxies reports whether proxies must skip an EndpointSlice because it has the label
+// service.kubernetes.io/headless. The label is not trusted on slices from Kubernetes' own controllers, which leave it
+// in place when a headless Service gets a ClusterIP.
 func isHiddenFromProxies(slice *discoveryv1.EndpointSlice) bool {
 	_, headless := slice.Labels[corev1.IsHeadlessService]
 	manager := slice.Labels[discoveryv1.LabelManagedBy]
@@ -128,8 +128,8 @@ type slicePort struct {
 }
 
 // convertSlicePorts returns the ports that have a name, a valid number and a known protocol. If there are none, it
-// returns one zero port, which matches no frontend. That keeps the endpoints of a headless Service without ports
-// available to DNS.
+// returns a single dummy port 0. DNS needs the endpoints of a headless Service without ports, and an endpoint is stored
+// only together with a port.
 func convertSlicePorts(apiPorts []discoveryv1.EndpointPort) []slicePort {
 	ports := make([]slicePort, 0, len(apiPorts))
 	for _, p := range apiPorts {

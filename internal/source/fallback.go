@@ -16,11 +16,12 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// A fallback replaces an object while it is quarantined. Usually the fallback is the last good version, but there are
-// two exceptions. If the newest version may block clients, the fallback must not admit them. If there is no good
-// version, the fallback must still keep other objects from taking the addresses and paths.
+// An object that minato cannot process is quarantined, and a fallback is used in its place. The fallback is usually the
+// object's last good version, with two exceptions. If the new version may block some clients, the fallback blocks them
+// too. If there is no good version, the fallback serves nothing, but keeps other objects from taking its addresses and
+// paths.
 
-// Descriptions of the fallbacks for users, stored in model.QuarantinedObject.Fallback.
+// These texts tell users what happens while an object is quarantined (see model.QuarantinedObject.Fallback).
 const (
 	fallbackLastGood   = "its last good version stays in force"
 	fallbackNoEffect   = "it has no effect"
@@ -36,7 +37,7 @@ var errQuarantined = errors.New("it is set aside, because minato cannot read it"
 // conversionFallback returns the fallback for an object that could not be converted, and its description. ok is false
 // if there is no fallback. last is the version in use, and is valid only if hasLast is true.
 func conversionFallback[T any](obj metav1.Object, last T, hasLast bool) (value T, ok bool, description string) {
-	// If this panics too, the last good version is used.
+	// kindSpecificFallback reads the broken object, so it can panic too. The last good version is then used.
 	var specific any
 	guard.Run(func() { specific, description = kindSpecificFallback(obj, last, hasLast) })
 
@@ -60,7 +61,6 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 	name := model.NameOf(obj)
 	description = describeDefaultFallback(hasLast)
 
-	// The type of last identifies the kind, even if last is a nil pointer.
 	switch last := last.(type) {
 	case *ServiceObject:
 		return serviceFallback(obj.(*corev1.Service), last, hasLast)
@@ -68,14 +68,14 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 		if ing := obj.(*networkingv1.Ingress); ingress.MayRestrictAccess(ing) {
 			return failClosedIngress(ing)
 		}
-	case *PasswordObject: // the new version may remove a user
+	case *PasswordObject: // the old version could admit a user who has been removed
 		return MissingPasswordSecret(name, errQuarantined), fallbackCloseAuth
-	case *NginxConfigMap: // the new version may restrict access
+	case *NginxConfigMap: // the old version could lack a new access restriction
 		global := nginx.ParseConfigMap(name, nil)
 		global.AccessControlKeys = []string{"all of them (the ConfigMap is set aside)"}
 		global.FailClosed.All = global.AccessControlKeys
 		return &NginxConfigMap{Name: name, labels: obj.GetLabels(), parsed: global}, fallbackCloseClass
-	case *metallb.PoolConfig: // package metallb keeps the last valid version of an object that has an error
+	case *metallb.PoolConfig: // given an object with an error, package metallb keeps the last valid version
 		return &metallb.PoolConfig{Name: name, UID: string(obj.GetUID()), Err: errQuarantined}, description
 	case *metallb.PoolObject:
 		return metallb.InvalidPool(eventObjectRef(obj), errQuarantined), description
@@ -106,7 +106,7 @@ func kindSpecificFallback(obj metav1.Object, last any, hasLast bool) (fallback a
 // serviceFallback returns the *ServiceObject that replaces a Service which could not be converted, or nil if the last
 // good version is safe to keep.
 func serviceFallback(svc *corev1.Service, last *ServiceObject, hasLast bool) (fallback any, description string) {
-	// Convert only the fields that decide on the fallback: the load balancer addresses and the source ranges.
+	// Parse only the load balancer addresses and the source ranges, which are all that the choice depends on.
 	newest := &model.Service{Name: model.NameOf(svc)}
 	warnings := new(model.Warnings)
 	parseLoadBalancerStatus(newest, svc.Status.LoadBalancer.Ingress, warnings)
@@ -151,8 +151,9 @@ func withoutLoadBalancerFrontends(svc *model.Service) *model.Service {
 	return &out
 }
 
-// failClosedIngress returns a fallback that answers 503 for an Ingress that could not be converted. It covers only the
-// paths of the Ingress if that is possible and sufficient, and otherwise its entire hosts.
+// failClosedIngress returns a replacement that answers 503, for an Ingress that could not be converted. Normally only
+// the paths of the Ingress answer 503. Its entire hosts do if the paths are unreadable, or if the Ingress may restrict
+// access to whole hosts.
 func failClosedIngress(ing *networkingv1.Ingress) (closed *model.Ingress, description string) {
 	routingOnly := ingress.KeepRoutingAnnotations(ing)
 	var converted *model.Ingress
@@ -190,14 +191,14 @@ func hostsOnlyIngress(ing *networkingv1.Ingress) *model.Ingress {
 	return out
 }
 
-// fallback is a candidate replacement for a snapshot part whose planning panics.
+// fallback is one possible replacement for an object that makes planning panic.
 type fallback struct {
 	apply       func(*model.Editor)
 	description string
 }
 
-// fallbacksForPart returns the candidate replacements for a snapshot part whose planning panics, best first. lastGood
-// contains the part's last good version, if there is one.
+// fallbacksForPart returns the possible replacements for an object that makes planning panic, best first. It returns
+// nil if the object's version in lastGood should simply stay in use.
 func fallbacksForPart(part model.SnapshotPart, newest, lastGood *model.Snapshot) []fallback {
 	useService := func(svc *model.Service, description string) fallback {
 		return fallback{apply: func(e *model.Editor) { e.SetService(svc) }, description: description}
@@ -221,7 +222,7 @@ func fallbacksForPart(part model.SnapshotPart, newest, lastGood *model.Snapshot)
 	case model.IngressPart:
 		ing := newest.Ingress(part.Name)
 		if ing == nil || (!ing.RestrictsAccess() && ing.Policy().StaticResponse == nil) {
-			// The Ingress is deleted or blocks no requests, so the default fallback is safe.
+			// The Ingress is deleted or blocks no requests, so it is safe to keep its last good version.
 			return nil
 		}
 		candidates := []fallback{

@@ -16,8 +16,8 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// GatewayObjects holds the Gateway API objects by kind. Every kind counts as listed until RequireInitialList is called,
-// so a process that does not read these objects never waits for them.
+// GatewayObjects holds the Gateway API objects by kind. By default, snapshots do not wait for these objects, because
+// not every process reads them. A process that does calls RequireInitialList.
 type GatewayObjects map[string]*Objects[*gateway.Object]
 
 // ConvertGatewayObject converts an object whose kind is one of gateway.AllKinds.
@@ -25,9 +25,9 @@ func ConvertGatewayObject(u *unstructured.Unstructured) (*gateway.Object, error)
 	return gateway.Convert(u, ingress.RestrictsAccess)
 }
 
-// convertGatewayInput converts a Gateway API object. If the object does not match the Go types, its CRD is not the
-// upstream one, and the result is only an error. An object with unknown fields is returned with an error that names
-// them.
+// convertGatewayInput converts a Gateway API object. It returns nil and an error if the object does not fit the Go
+// types, which happens with a CRD other than the upstream one. If the object only has unknown fields, it returns both
+// the object and an error that names them.
 func convertGatewayInput(u *unstructured.Unstructured) (*gateway.Object, error) {
 	obj, err := ConvertGatewayObject(u)
 	if err != nil {
@@ -80,7 +80,7 @@ type CAObject struct {
 	certsDER    [][]byte
 	certProblem string // why there are no certificates
 
-	data        map[string]string // used when the ConfigMap is referenced as parameters
+	data        map[string]string // the raw data, in case a parametersRef names the ConfigMap
 	dataProblem string            // why data is unusable; empty if it is usable
 }
 
@@ -109,8 +109,9 @@ func ConvertCAConfigMap(configMap *corev1.ConfigMap) *CAObject {
 	return out
 }
 
-// invalidateGatewayRefs tells the gateway graph about changes to objects that Gateways and routes may refer to. It must
-// run before the other joins consume these changes.
+// invalidateGatewayRefs tells the gateway graph which Services, Secrets, Namespaces and ConfigMaps have changed,
+// because Gateways and routes may refer to them. It must run first in commit, since the later steps clear the lists of
+// changes.
 func (j *joiner) invalidateGatewayRefs() {
 	invalidateAll(j.gateways, gateway.KindService, j.Services.changed)
 

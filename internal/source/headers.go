@@ -20,7 +20,7 @@ type HeadersObject struct {
 	headersProblem string // why some or all headers are missing
 
 	data              map[string]string // the raw data, for settings that parse it themselves
-	binaryDataProblem string            // why the ConfigMap cannot be used as parameters
+	binaryDataProblem string            // why the ConfigMap is invalid as IngressClass parameters
 	isMissing         bool
 	isForbidden       bool // the ConfigMap is missing because minato cannot read it
 }
@@ -68,15 +68,16 @@ func HeaderConfigMapRefs(ing *model.Ingress) []model.ObjectName {
 	return validRefsIfServed(ing, ing.Policy().HeadersConfigMap, authHeadersConfigMap(ing))
 }
 
-// standardHeaders lists patterns of well-known response headers, whose values are never secret. A ConfigMap may also
-// hold headers for backends, or unrelated settings. The list omits names that could be such a setting, like "server".
+// standardHeaders lists glob patterns for well-known response headers, whose values are never secret. It omits header
+// names such as "server", which could also be the key of an unrelated setting in a ConfigMap.
 const standardHeaders = "access-control-* cache-control clear-site-data content-disposition content-language " +
 	"content-security-policy* content-type cross-origin-* feature-policy permissions-policy referrer-policy report-to " +
 	"reporting-endpoints strict-transport-security timing-allow-origin x-content-type-options x-dns-prefetch-control " +
 	"x-download-options x-frame-options x-permitted-cross-domain-policies x-robots-tag x-ua-compatible x-xss-protection"
 
-// addResponseHeaders adds the response headers from the ConfigMap that an Ingress refers to. From a ConfigMap in another
-// namespace it takes only standardHeaders, so that the Ingress cannot leak the rest of its content.
+// addResponseHeaders adds the response headers from the ConfigMap that an Ingress refers to. If the ConfigMap is in
+// another namespace, only standardHeaders are used. Otherwise an Ingress could expose the content of any ConfigMap in
+// its responses.
 func (j *joiner) addResponseHeaders(ing *model.Ingress) {
 	name := ing.Policy().HeadersConfigMap
 	if name == (model.ObjectName{}) {
@@ -107,7 +108,7 @@ func (j *joiner) addResponseHeaders(ing *model.Ingress) {
 	}
 }
 
-// allowsAllHeaders reports whether the key global-allowed-response-headers of a class lists every one of headers.
+// allowsAllHeaders reports whether the ingress-nginx setting global-allowed-response-headers lists all of headers.
 func allowsAllHeaders(config *model.ProxyConfig, headers map[string]string) bool {
 	for name := range headers {
 		if !slices.Contains(config.Headers.Allowed, name) {

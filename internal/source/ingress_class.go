@@ -11,14 +11,15 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// This file builds the settings of a taken-over ingress class, and decides which Ingresses belong to it.
+// An ingress class is "taken over" if minato serves it in place of another controller, usually ingress-nginx. This file
+// builds the settings of such a class, and decides which Ingresses belong to it.
 
-// buildClassSettings combines the ConfigMap of a taken-over class with the class's flags, and with the objects that the
-// ConfigMap and the flags refer to. configMap may be nil.
+// buildClassSettings returns the settings of a class that minato serves in place of ingress-nginx. They come from that
+// controller's ConfigMap, which may be nil, from its flags, and from the objects that these two refer to.
 func (j *joiner) buildClassSettings(class string, configMap *nginx.GlobalConfig) *nginx.GlobalConfig {
 	classFlags := j.Restrictions.ClassFlags(class)
 	flags := classFlags
-	if j.Restrictions.NoExternalNames { // the restriction also applies to the class's streams and snippets
+	if j.Restrictions.NoExternalNames { // apply minato's ban on ExternalName Services to streams and snippets too
 		flags = append(slices.Clip(classFlags), "--disable-svc-external-name")
 	}
 
@@ -47,7 +48,7 @@ func (j *joiner) lookupConfigMap(name model.ObjectName) (data map[string]string,
 	configMap := j.IngressConfigMaps.byName[name]
 	switch {
 	case configMap == nil && !gateway.IsInvalidName(name) && !j.IngressConfigMaps.isLoaded(name):
-		return nil, "", false // not an error yet; no request is served until the ConfigMap is loaded
+		return nil, "", false // not an error: the ConfigMap is still being fetched
 	case configMap == nil:
 		return nil, reasonNoConfigMap, false
 	case configMap.isMissing:
@@ -85,7 +86,8 @@ func (c *controllerState) invalidateSettings(
 	return invalidated
 }
 
-// takenOverConfigs returns the settings of all taken-over classes. It omits classes whose settings are not loaded yet.
+// takenOverConfigs returns the settings of the classes that minato serves in place of another controller. It omits
+// classes whose settings are not loaded yet.
 func (j *joiner) takenOverConfigs() []*model.ProxyConfig {
 	var configs []*model.ProxyConfig
 	for _, name := range j.Restrictions.TakenOverClasses() {
@@ -111,7 +113,8 @@ func (j *joiner) classRefsLoaded() bool {
 	return true
 }
 
-// classForClasslessIngresses returns the taken-over class that serves Ingresses without a class, or "" if there is none.
+// classForClasslessIngresses returns the first class whose former controller also served Ingresses without a class, or
+// "" if there is none.
 func (j *joiner) classForClasslessIngresses() string {
 	for _, config := range j.takenOverConfigs() {
 		if config.Flags.WatchWithoutClass {
@@ -121,7 +124,8 @@ func (j *joiner) classForClasslessIngresses() string {
 	return ""
 }
 
-// exclusionReason explains which flag of a taken-over ingress-nginx excludes an Ingress. It returns "" if none does.
+// exclusionReason returns a message if ingress-nginx would skip an Ingress because of one of its flags, such as
+// --watch-namespace. Otherwise it returns "".
 func exclusionReason(ing *model.Ingress) string {
 	if ing.TakenOverConfig == nil {
 		return ""

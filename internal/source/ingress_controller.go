@@ -17,12 +17,12 @@ import (
 	"minato/internal/source/nginx"
 )
 
-// This file finds the ConfigMap of an ingress-nginx controller whose class is taken over. Anyone who can write that
-// ConfigMap can send the headers of all requests to a server of their choice. It is therefore trusted only in a
-// namespace that an administrator has chosen.
+// This file finds the ConfigMap of the ingress-nginx controller that minato replaces. Anyone who can write that
+// ConfigMap can send the headers of all requests to a server of their choice. The ConfigMap is therefore trusted only
+// in a namespace that an administrator has chosen.
 
-// standardNginxConfigMap is the controller ConfigMap that ingress-nginx's manifests create. Its Helm chart uses the same
-// name when installed as documented.
+// standardNginxConfigMap is the controller ConfigMap that ingress-nginx's manifests create. Its Helm chart uses the
+// same name when installed as documented.
 var standardNginxConfigMap = model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"}
 
 const (
@@ -41,12 +41,13 @@ var defaultConfigMapQueries = []Query{
 	{Namespace: "ingress", Name: "nginx-load-balancer-microk8s-conf"},
 }
 
-// NginxConfigMapQueries returns the ConfigMap queries that all taken-over classes need, without duplicates.
+// NginxConfigMapQueries returns the queries that find the ConfigMap of every ingress-nginx controller that minato
+// replaces, without duplicates.
 func (r AdminRestrictions) NginxConfigMapQueries() []Query {
 	classes := r.TakenOverClasses()
 	if r.TakeOverAll {
 		classes = slices.Sorted(maps.Keys(r.ConfigMaps()))
-		classes = append(classes, "") // any other class
+		classes = append(classes, "") // "" stands for the classes without a configured ConfigMap
 	}
 
 	var queries []Query
@@ -66,7 +67,7 @@ func (r AdminRestrictions) configMapQueries(class string) []Query {
 	switch {
 	case !configured:
 		return defaultConfigMapQueries
-	case gateway.IsInvalidName(name): // includes the flag value "none"
+	case gateway.IsInvalidName(name): // as with --take-over-configmap=none
 		return nil
 	default:
 		return []Query{QueryByName(name)}
@@ -78,7 +79,7 @@ type NginxConfigMap struct {
 	Name            model.ObjectName
 	labels          map[string]string
 	parsed          *nginx.GlobalConfig
-	forbiddenReason string // the API's error, if this is the placeholder for a forbidden list
+	forbiddenReason string // the API's error; set only by forbiddenNginxConfigMap
 }
 
 // ConvertNginxConfigMap parses a ConfigMap as the configuration of ingress-nginx. It is pure.
@@ -87,22 +88,22 @@ func ConvertNginxConfigMap(configMap *corev1.ConfigMap) *NginxConfigMap {
 	return &NginxConfigMap{Name: name, labels: configMap.Labels, parsed: nginx.ParseConfigMap(name, configMap.Data)}
 }
 
-// controllerState tracks the configuration of the controllers whose classes are taken over.
+// controllerState tracks the configuration of the ingress controllers that minato replaces.
 type controllerState struct {
 	configMapsByQuery map[Query]*Objects[*NginxConfigMap]
-	allListed         bool                        // all lists have been read
-	byClass           map[string]controllerConfig // cached until a list or a class changes
-	previousByClass   map[string]controllerConfig // byClass before the last change
-	// lastConfigMapByClass keeps the settings of a ConfigMap after it is deleted, as ingress-nginx does.
+	allListed         bool                        // every query has returned its initial list
+	byClass           map[string]controllerConfig // cached until a ConfigMap or a class changes
+	previousByClass   map[string]controllerConfig // the cache's previous content, to detect changes
+	// lastConfigMapByClass remembers each class's ConfigMap, because ingress-nginx keeps its settings if it is deleted.
 	lastConfigMapByClass map[string]*nginx.GlobalConfig
 }
 
-// controllerConfig is the configuration that was found for one taken-over class.
+// controllerConfig is the configuration of one ingress controller that minato replaces.
 type controllerConfig struct {
-	configMap *nginx.GlobalConfig // the parsed ConfigMap; nil if the class has none
-	// settings combines global with the flags and defaults of the class. It is nil until the ConfigMaps have been read.
+	configMap *nginx.GlobalConfig // nil if the class has none
+	// settings combines configMap with the controller's flags and defaults. It is nil until the ConfigMaps have been read.
 	settings         *nginx.GlobalConfig
-	failClosedReason string // why the settings cannot be determined, and how to fix that
+	failClosedReason string // why the settings are unknown, and how to fix that
 	warning          string
 }
 
@@ -130,9 +131,11 @@ func (j *joiner) nginxConfigMapsListed() bool {
 	return true
 }
 
-// refreshTakenOverSettings updates the settings of the taken-over classes, and reports whether any of them changed. The
-// arguments report whether an IngressClass, a ConfigMap or a Secret has changed.
-func (j *joiner) refreshTakenOverSettings(classChanged, configMapChanged, secretChanged func(model.ObjectName) bool) bool {
+// refreshTakenOverSettings updates the settings of the classes that minato serves in place of another controller, and
+// reports whether any of them changed. Each argument tells whether the object with a given name has changed.
+func (j *joiner) refreshTakenOverSettings(
+	classChanged, configMapChanged, secretChanged func(model.ObjectName) bool,
+) bool {
 	state := &j.controllers
 	cacheOutdated := state.invalidateSettings(classChanged, configMapChanged, secretChanged)
 
@@ -146,12 +149,12 @@ func (j *joiner) refreshTakenOverSettings(classChanged, configMapChanged, secret
 		if len(list.changed) > 0 {
 			cacheOutdated = true
 		}
-		// Mark the changes as handled.
+		// Clear the list of changes.
 		list.consumeAll()
 	}
 
-	// Rebuild each cached class and compare the result. The lists also contain unrelated ConfigMaps, and a change to one
-	// of those must not cause all Ingresses to be joined again.
+	// Report a change only if the settings of a class really differ. The queries also match unrelated ConfigMaps, and
+	// editing one of those must not cause all Ingresses to be processed again.
 	if cacheOutdated {
 		state.previousByClass = state.byClass
 		state.byClass = nil
@@ -161,14 +164,15 @@ func (j *joiner) refreshTakenOverSettings(classChanged, configMapChanged, secret
 			}
 		}
 	}
-	// A change matters only if some class is taken over.
+	// Ignore the change if minato replaces no controller.
 	return changed && (len(state.configMapsByQuery) > 0 || j.Restrictions.TakeOverClass != "")
 }
 
-// applyTakenOverSettings applies the settings of a taken-over controller, including its access control, to an Ingress.
+// applyTakenOverSettings applies the settings of the controller that minato replaces to one of its Ingresses. They
+// include the controller's access control.
 func (j *joiner) applyTakenOverSettings(ing *model.Ingress) {
 	controller := j.controllerForClass(ing.Class)
-	// SpecClassName is set only if it differs from the class annotation.
+	// SpecClassName is empty unless the class annotation and spec.ingressClassName name different classes.
 	specClass := j.IngressClasses.byName[model.ObjectName{Name: ing.SpecClassName}]
 	if specClass != nil && !specClass.Served {
 		controller = j.controllerForConflictingClasses(ing.Class, ing.SpecClassName)
@@ -176,7 +180,7 @@ func (j *joiner) applyTakenOverSettings(ing *model.Ingress) {
 
 	ingress.ReparseAnnotations(ing, controller.settings)
 	isNginx := controller.settings != nil && !controller.settings.MaybeOtherController
-	// TakeOverAll also covers the classes of other controllers, which do not get the rules of ingress-nginx.
+	// With TakeOverAll, the class may belong to a controller other than ingress-nginx, whose rules then do not apply.
 	ing.AllowTargetPorts = !j.Restrictions.TakeOverAll || isNginx
 	ing.FromOtherController = !ing.AllowTargetPorts || isOtherController(j.controllerName(ing.Class))
 
@@ -184,7 +188,6 @@ func (j *joiner) applyTakenOverSettings(ing *model.Ingress) {
 		ing.Findings.Add(model.ConfigMapUnusable.Findingf("%s", controller.warning))
 	}
 	if controller.failClosedReason != "" {
-		// Setting a reason makes the Ingress fail closed.
 		ing.EditProtection().ConfigMapReasons = []string{controller.failClosedReason}
 	}
 	if controller.settings == nil {
@@ -193,7 +196,7 @@ func (j *joiner) applyTakenOverSettings(ing *model.Ingress) {
 
 	ing.TakenOverConfig = &controller.settings.ProxyConfig
 	controller.applyAccessControl(ing)
-	if !j.Restrictions.TrustsProxies { // otherwise minato's own flags define the trusted proxies
+	if !j.Restrictions.TrustsProxies { // minato's own --trusted-proxies would override the ConfigMap
 		warnIfClientIPSpoofable(ing)
 	}
 }
@@ -218,8 +221,8 @@ func (c controllerConfig) applyAccessControl(ing *model.Ingress) {
 	ing.EditProtection().ConfigMapReasons = []string{reason}
 }
 
-// warnIfClientIPSpoofable warns if a taken-over Ingress filters by client IP, but accepts that IP in a header from any
-// sender.
+// warnIfClientIPSpoofable warns if an Ingress filters by client IP, while the ingress-nginx settings let any sender
+// supply that IP in a header.
 func warnIfClientIPSpoofable(ing *model.Ingress) {
 	proxies := ing.TakenOverConfig.TrustedProxies
 	matchesAll := func(p netip.Prefix) bool { return p.Bits() == 0 }
@@ -252,7 +255,8 @@ func (j *joiner) controllerForConflictingClasses(annotationClass, specClass stri
 	return config
 }
 
-// controllerForClass returns the configuration of a taken-over class, and caches it.
+// controllerForClass returns the configuration of the controller that minato replaces for a class. It caches the
+// result.
 func (j *joiner) controllerForClass(class string) controllerConfig {
 	state := &j.controllers
 	if !state.allListed {
@@ -263,7 +267,7 @@ func (j *joiner) controllerForClass(class string) controllerConfig {
 	}
 
 	config := j.findControllerConfig(class)
-	// Reuse the settings if the ConfigMap is the same. refreshTakenOverSettings detects changes by comparing these pointers.
+	// Keep the same settings pointer while the ConfigMap is unchanged, because a new pointer counts as a change.
 	previous := state.previousByClass[class]
 	if previous.settings != nil && previous.configMap == config.configMap {
 		config.settings = previous.settings
@@ -275,23 +279,24 @@ func (j *joiner) controllerForClass(class string) controllerConfig {
 		state.byClass = map[string]controllerConfig{}
 	}
 	state.byClass[class] = config
-	// Remember the ConfigMap, so that its protection stays if it is deleted.
+	// Remember the ConfigMap, so that its access restrictions stay in effect if it is deleted.
 	if config.failClosedReason == "" {
 		state.lastConfigMapByClass[class] = config.configMap
 	}
 	return config
 }
 
-// findControllerConfig finds the ConfigMap of a taken-over class. It leaves the settings field of the result unset.
+// findControllerConfig finds the ConfigMap of the ingress-nginx that served a class. The caller fills in the settings
+// field of the result.
 func (j *joiner) findControllerConfig(class string) controllerConfig {
 	candidates := map[model.ObjectName]*NginxConfigMap{}
 	for _, q := range j.Restrictions.configMapQueries(class) {
 		maps.Copy(candidates, j.NginxConfigMaps(q).byName)
 	}
 
-	// A forbidden list is represented by a placeholder without a name.
+	// If RBAC forbids listing the ConfigMaps, candidates has an entry with an empty name that holds the error.
 	if placeholder := candidates[model.ObjectName{}]; placeholder != nil {
-		if j.Restrictions.TakeOverAll { // only a warning, because minato's own service account may have access
+		if j.Restrictions.TakeOverAll { // only warn: the user may lack a permission that minato will have
 			return controllerConfig{warning: "the ConfigMap of ingress-nginx may protect or close this Ingress, but it " +
 				"cannot be read: " + placeholder.forbiddenReason}
 		}
@@ -312,7 +317,7 @@ func (j *joiner) findControllerConfig(class string) controllerConfig {
 		return config
 	}
 
-	// No ConfigMap was found. That is a problem if the last one restricted access, or if the flag names one.
+	// No ConfigMap was found. That is fine, unless a deleted one restricted access, or --take-over-configmap names one.
 	switch {
 	case last != nil && len(last.AccessControlKeys) > 0 && candidates[last.ConfigMap] == nil:
 		config.configMap = last
@@ -347,7 +352,7 @@ func chooseConfigMap(
 
 	trusted, uncertain := classifyConfigMaps(className, class, candidates, last)
 
-	// If an uncertain ConfigMap restricts access, ignoring it could expose the Ingresses of the class.
+	// Fail closed if a ConfigMap restricts access and might belong to this class. Ignoring it could expose Ingresses.
 	var ambiguous []string
 	for _, config := range uncertain {
 		if len(config.AccessControlKeys) > 0 {
@@ -365,8 +370,8 @@ func chooseConfigMap(
 	return controllerConfig{}
 }
 
-// classifyConfigMaps returns at most one ConfigMap that can be trusted to belong to a class, and the ConfigMaps that
-// only might belong to it. last is the ConfigMap that was chosen before, or nil.
+// classifyConfigMaps decides which of the candidates configures the controller of a class. trusted holds at most one
+// ConfigMap that clearly does. uncertain holds those that cannot be ruled out. last is the previous choice, or nil.
 func classifyConfigMaps(
 	className string, class *IngressClassObject, candidates map[model.ObjectName]*NginxConfigMap, last *nginx.GlobalConfig,
 ) (trusted, uncertain []*nginx.GlobalConfig) {
@@ -386,7 +391,7 @@ func classifyConfigMaps(
 			otherReleases = append(otherReleases, configMap.parsed)
 		case name.Namespace == class.releaseNamespace: // in the namespace of the class's Helm release
 			exactMatches = append(exactMatches, configMap.parsed)
-		case class.releaseNamespace != "": // outside that namespace
+		case class.releaseNamespace != "": // outside the namespace of the class's Helm release
 			uncertain = append(uncertain, configMap.parsed)
 		case last != nil && name == last.ConfigMap, isStandardClass && name == standardNginxConfigMap:
 			exactMatches = append(exactMatches, configMap.parsed)
@@ -406,10 +411,11 @@ func classifyConfigMaps(
 
 	switch {
 	case len(trusted) > 1:
-		// Several are equally likely, so none can be trusted.
+		// Several ConfigMaps fit equally well, so treat all of them as uncertain.
 		return nil, append(trusted, uncertain...)
 	case len(trusted) == 0 && last == nil && class.releaseNamespace == "":
-		// The instance label of the class may not name a Helm release, so other releases cannot be ruled out.
+		// The class has no Helm namespace annotation, so its instance label may not be a Helm release name. A ConfigMap with
+		// a different instance label could therefore still be the right one.
 		return nil, append(uncertain, otherReleases...)
 	}
 	return trusted, uncertain

@@ -7,8 +7,9 @@ import (
 	"minato/internal/model"
 )
 
-// classPlacement decides at which address a taken-over class is served. When minato runs as pods, it cannot create
-// Services, so all classes of those pods share one address.
+// classPlacement decides whether a class that minato has taken over from another controller gets its own IP address, or
+// shares one with other classes. When minato runs as pods, it cannot create a Service for each class, so all classes of
+// those pods share one address.
 func (r AdminRestrictions) classPlacement(class string) model.ClassPlacement {
 	takenOver := r.TakenOverClasses()
 	isOtherClass := func(name string) bool { return name != class }
@@ -18,13 +19,14 @@ func (r AdminRestrictions) classPlacement(class string) model.ClassPlacement {
 		// This process is not limited to one IngressClass, so each taken-over class after the first gets its own address.
 		return model.AtDedicatedAddress
 	case r.TakeOverAll, r.IngressClass == class && !slices.ContainsFunc(takenOver, isOtherClass):
-		// This process serves only this class. TakeOverAll treats every class that way.
+		// This process serves no other class. With TakeOverAll, that is assumed for every class.
 		return model.AtExclusiveAddress
 	}
 	return model.AtSharedAddress
 }
 
-// applyPlacement sets the placement of a taken-over class, and warns about the effects of sharing an address.
+// applyPlacement records in config whether the class shares its IP address with other classes. If it does,
+// applyPlacement warns about the consequences.
 func (r AdminRestrictions) applyPlacement(config *model.ProxyConfig) {
 	config.Placement = r.classPlacement(config.Class)
 	if config.Placement != model.AtSharedAddress {
@@ -46,7 +48,7 @@ func (r AdminRestrictions) ignoresProxyProtocol(config *model.ProxyConfig) bool 
 	return config.TrustedProxies.ProxyProtocol && config.Placement == model.AtSharedAddress && !r.TrustsProxies
 }
 
-// proxyProtocolWarning returns the message for a class whose key use-proxy-protocol is ignored.
+// proxyProtocolWarning explains why the ingress-nginx setting use-proxy-protocol has no effect for a class.
 func (r AdminRestrictions) proxyProtocolWarning(class string) string {
 	return "key use-proxy-protocol has no effect, because other classes are served at the same address; start minato " +
 		"with --proxy-protocol RANGES, or " + r.dedicatedAddressHint(class)
@@ -60,8 +62,9 @@ func (r AdminRestrictions) dedicatedAddressHint(class string) string {
 	return fmt.Sprintf("run pods with --ingress-class %s --take-over-class %[1]s", class)
 }
 
-// assignClassAddress assigns a taken-over Ingress to the address of its class. The Ingress fails closed if its allowlist or
-// denylist would see the address of a load balancer instead of the client's.
+// assignClassAddress sets ing.DedicatedClass if the Ingress's class has its own IP address. If the class shares an
+// address, its PROXY protocol setting is ignored. An Ingress that filters by client IP then fails closed, because it
+// would see the load balancer's IP instead of the client's.
 func (r AdminRestrictions) assignClassAddress(ing *model.Ingress) {
 	class := ing.Class
 	if ing.TakenOverConfig != nil {

@@ -39,8 +39,8 @@ func (j *joiner) commitIngresses(e *model.Editor) {
 	}
 }
 
-// takeStaleIngresses returns the Ingresses that must be joined again, because they or an object that they refer to
-// changed since the last call.
+// takeStaleIngresses returns the Ingresses that must be rebuilt, because they or an object that they refer to changed
+// since the last call.
 func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	stale := map[model.IngressName]struct{}{}
 	for name, old := range j.Ingresses.takeChanges() {
@@ -54,7 +54,6 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	passwords := j.PasswordSecrets.takeChanges()
 	configMaps := j.IngressConfigMaps.takeChanges()
 
-	// Add the Ingresses that refer to a changed object.
 	addReferrers := func(kind referenceKind, names iter.Seq[model.ObjectName]) {
 		for name := range names {
 			maps.Copy(stale, j.ingressRefs[reference{kind, name}])
@@ -66,7 +65,7 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 	addReferrers(refPasswordSecret, maps.Keys(passwords))
 	addReferrers(refHeadersConfigMap, maps.Keys(configMaps))
 
-	// The parameters of a class come from a ConfigMap, so a change of either kind can alter them.
+	// The parameters of an IngressClass can change with the class itself, or with the ConfigMap that it names.
 	if len(classes)+len(configMaps) > 0 {
 		changedClasses := j.refreshClassParameters()
 		addReferrers(refIngressClass, slices.Values(changedClasses))
@@ -75,7 +74,7 @@ func (j *joiner) takeStaleIngresses() map[model.IngressName]struct{} {
 		maps.Copy(stale, j.ingressRefs[reference{kind: refDefaultCertificate}])
 	}
 
-	// The settings of a taken-over controller rarely change, so simply join all Ingresses that may use them again.
+	// If the settings of a replaced controller have changed, rebuild every Ingress that may use them. This is rare.
 	controllersChanged := j.refreshTakenOverSettings(hasKey(classes), hasKey(configMaps), hasKey(secrets))
 	if controllersChanged {
 		j.gateways.Invalidate(model.ObjectRef{Kind: gateway.KindUDPServices})
@@ -116,8 +115,7 @@ func (j *joiner) defaultCertificate() (cert *model.Certificate, problem string) 
 	return secret.Certificate, ""
 }
 
-// validRefsIfServed filters the names that an Ingress refers to, dropping any that are not valid object names. It returns nil
-// if the Ingress is not served.
+// validRefsIfServed returns those of names that are valid object names, or nil if minato does not serve ing.
 func validRefsIfServed(ing *model.Ingress, names ...model.ObjectName) []model.ObjectName {
 	if !ing.Served {
 		return nil
@@ -172,7 +170,7 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 	}
 	j.applyClassParameters(&out)
 
-	// The flags of the taken-over controller may exclude this Ingress.
+	// Skip the Ingress if ingress-nginx would have skipped it, for example because of --watch-namespace.
 	if reason := exclusionReason(&out); reason != "" {
 		out.Served = false
 		out.Passthrough = false
@@ -184,7 +182,7 @@ func (j *joiner) joinIngress(ing *model.Ingress) *model.Ingress {
 		(out.TakenOverConfig != nil && out.TakenOverConfig.Flags.NoExternalNames)
 	j.restrictPassthrough(&out)
 	j.resolveTLSVerification(&out)
-	// The remaining steps read Secrets and ConfigMaps, which TakeOverAll does not resolve.
+	// The remaining steps need Secrets and ConfigMaps, which are not looked up with TakeOverAll.
 	if j.Restrictions.TakeOverAll {
 		return &out
 	}
@@ -204,7 +202,7 @@ func (j *joiner) restrictPassthrough(ing *model.Ingress) {
 	}
 
 	ing.Passthrough = false
-	if j.Restrictions.TakeOverAll { // the flags with which minato would run are unknown
+	if j.Restrictions.TakeOverAll { // minato is not running yet, so the flag may still be given
 		ing.Findings.Add(model.SettingIgnored.Sharedf("annotation " + nginx.AnnotationPrefix +
 			"ssl-passthrough works with the flag --ssl-passthrough of minato (ingress-nginx: --enable-ssl-passthrough)"))
 		return
@@ -235,18 +233,18 @@ func (j *joiner) resolveCertificates(ing *model.Ingress) {
 		name := model.ObjectName{Namespace: ing.Name.Namespace, Name: entry.Secret}
 		secret := j.lookupSecret(name)
 		entry.Certificate = secret.Certificate
-		// A Secret that is not in the list of kubernetes.io/tls Secrets must be requested by name.
+		// Only Secrets of type kubernetes.io/tls are watched by default. Any other Secret must be fetched by name.
 		entry.LookupByName = j.Secrets.byName[name] == nil
 
 		switch {
 		case secret.Certificate != nil:
-			// The certificate is valid, but no host selects it, so clients get the default certificate.
+			// If neither this entry nor any rule names a host, clients get the default certificate instead of this one.
 			if hasDefaultCert && len(entry.Hosts) == 0 && !slices.ContainsFunc(ing.Rules, hasHost) {
 				ing.Findings.Add(model.CertificateUnused.Sharedf("the certificate of --default-ssl-certificate comes before "+
 					"Secret %s, because the rules have no host; give them one", entry.Secret))
 			}
 		case ing.Passthrough:
-			// The backend presents its own certificate.
+			// With TLS passthrough, the backend presents its own certificate, so the Secret is not needed.
 		case secret.Problem == reasonNoSecret:
 			ing.Findings.Add(model.CertificateMissing.Sharedf("there is no Secret %s, so the default certificate is used; "+
 				"create it with `kubectl -n %s create secret tls %[1]s --cert=FILE --key=FILE`", entry.Secret, ing.Name.Namespace))
@@ -257,8 +255,8 @@ func (j *joiner) resolveCertificates(ing *model.Ingress) {
 	}
 }
 
-// defaultCertProblem explains why the default certificate of an Ingress is unusable, or returns "". The default
-// certificate of a taken-over class takes precedence over minato's own.
+// defaultCertProblem explains why the default certificate for an Ingress is unusable, or returns "". If the replaced
+// ingress-nginx had its own default certificate, that one is checked instead of minato's.
 func (j *joiner) defaultCertProblem(ing *model.Ingress) string {
 	config := ing.TakenOverConfig
 	if config == nil || config.Flags.DefaultCertificate == (model.ObjectName{}) {
@@ -299,11 +297,11 @@ func (r AdminRestrictions) servesClass(class string) bool {
 // DefaultIngressClass is the name of minato's IngressClass, unless the administrator chooses another one.
 const DefaultIngressClass = "minato"
 
-// unservedFindings warns if no controller at all serves an Ingress. Other problems are left to the controller of its
-// class. class is nil if the IngressClass does not exist.
+// unservedFindings returns a warning for an Ingress that no controller serves. It returns nil if the Ingress belongs to
+// another controller. class is nil if the IngressClass does not exist.
 func (r AdminRestrictions) unservedFindings(ing *model.Ingress, class *IngressClassObject) model.Findings {
-	// If each class has its own minato processes, those of the default class also report for the other classes. They skip
-	// an Ingress that has an address, because other minato pods have probably taken over its class.
+	// A process that is limited to one class warns only about that class. The process for the default class also warns
+	// about the others, but not if the Ingress has an address: other minato pods are probably serving it.
 	isResponsible := r.IngressClass == "" || r.IngressClass == ing.Class
 	hasAddress := len(ing.Addrs)+len(ing.Hostnames) > 0
 	if !isResponsible && (r.IngressClass != DefaultIngressClass || hasAddress) {

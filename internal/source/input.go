@@ -19,10 +19,11 @@ type Input struct {
 	Omitted bool
 	// StartSignal delays the first request until the channel is closed. If it is nil, there is no delay.
 	StartSignal <-chan struct{}
-	// DiffRefs is set if the objects are requested by name, and only while something refers to them. It returns one name
-	// for each reference that was added or removed between two snapshots.
+	// DiffRefs is set for objects that are fetched one by one, and only while something refers to them, such as password
+	// Secrets. It returns a name for each reference that was added or removed between two snapshots.
 	DiffRefs func(last, next *model.Snapshot) (added, removed []model.ObjectName)
-	// StaticRefs are the names that the administrator's settings refer to. They are requested in addition to DiffRefs.
+	// StaticRefs names objects that are always fetched, in addition to those from DiffRefs. The administrator's settings
+	// refer to them.
 	StaticRefs []model.ObjectName
 }
 
@@ -31,7 +32,7 @@ type Input struct {
 type ForbiddenAction uint8
 
 const (
-	// ForbiddenWait holds back the part of the snapshot that needs the objects.
+	// ForbiddenWait delays the part of the snapshot that needs the objects, until they can be read.
 	ForbiddenWait ForbiddenAction = iota
 	// ForbiddenIgnore continues without the objects, because the RBAC manifests may be older than the binary.
 	ForbiddenIgnore
@@ -40,7 +41,7 @@ const (
 	// ForbiddenReportIfInstalled is like ForbiddenReport, but reports the missing permission only if the API serves the
 	// kind. It is for objects that restrict access.
 	ForbiddenReportIfInstalled
-	// ForbiddenFailClosed continues with a placeholder, so that everything the objects may protect fails closed.
+	// ForbiddenFailClosed stores a placeholder for the objects. Routes that they might protect then reject requests.
 	ForbiddenFailClosed
 )
 
@@ -53,9 +54,9 @@ type Converter interface {
 	Delete(*Batch, model.ObjectName)
 	// StoreAll replaces all objects with a complete list.
 	StoreAll(*Batch, []Converted)
-	// StoreResponse stores the result of a request for one named object or, if name is zero, for the whole list. A missing
-	// or forbidden object is replaced by a placeholder. A forbidden list also gets a placeholder, if the Input defines
-	// one.
+	// StoreResponse stores the result of reading one named object, or the whole list if name is zero. If the object is
+	// missing or forbidden, it stores a placeholder instead. It does the same for a forbidden list, if the Input defines a
+	// placeholder.
 	StoreResponse(b *Batch, name model.ObjectName, objects []Converted, readErr error)
 	// SetForbidden records whether the list is forbidden. It is used with ForbiddenReport and ForbiddenReportIfInstalled.
 	SetForbidden(*Batch, bool)

@@ -48,7 +48,7 @@ func Inputs(components Components, restrictions AdminRestrictions, lbDefaults Lo
 		Kind:      NamespaceKind,
 		Converter: newConverter(ConvertNamespace, func(b *Batch) *Objects[Namespace] { return &b.Namespaces }),
 	}
-	// If only Gateways could use the namespaces, a missing permission must not hold back the snapshot.
+	// Without DNS and load balancing, only Gateways use namespaces, so do not wait for them if RBAC forbids the list.
 	if !components.DNS && !components.LoadBalancing {
 		namespaces.Omitted = !components.Gateways
 		namespaces.OnForbidden = ForbiddenIgnore
@@ -91,7 +91,7 @@ func NodeInput(name string) Input {
 		Kind:  NodeKind,
 		Query: Query{Name: name},
 		Converter: newConverter(ConvertNode, func(b *Batch) *Objects[*model.Node] {
-			b.LocalNodeOnly = name != "" // set here, so that it changes in the same batch as the list
+			b.LocalNodeOnly = name != "" // must change in the same batch as the Nodes
 			return &b.Nodes
 		}),
 	}
@@ -116,12 +116,12 @@ func dnsInputs() []Input {
 	}
 }
 
-// loadBalancingInputs returns the Inputs for MetalLB's configuration and pods, given the namespace of the pools. Custom
-// resources are read from all namespaces, so that misplaced ones get an Event. Pods count as MetalLB only in the pool
-// namespace, because anyone who can write there controls all addresses anyway.
+// loadBalancingInputs returns the Inputs for MetalLB's configuration and pods. namespace is the namespace of the
+// address pools. Custom resources are read from all namespaces, so that misplaced ones get an Event. Pods are read only
+// from namespace, because elsewhere anyone could label a pod as MetalLB's.
 func loadBalancingInputs(namespace string) []Input {
-	// MetalLB's pods have one of two labels, and each label needs its own list. Few other pods run in MetalLB's
-	// default namespace, so a single unfiltered list is enough there.
+	// A label selector cannot express "or", so each of MetalLB's two pod labels needs its own list. In metallb-system,
+	// where few other pods run, a single unfiltered list is used instead.
 	podSelectors := MetalLBLabels
 	if namespace == metallb.PoolConfigNamespace {
 		podSelectors = [2]string{}
@@ -163,7 +163,7 @@ func loadBalancingInputs(namespace string) []Input {
 // bgpInputs returns the Inputs for MetalLB's BGP resources and their password Secrets. The Secrets are not requested
 // until a peer in the pool namespace refers to one.
 func bgpInputs(namespace string) []Input {
-	// Decoding the first such peer closes this channel, which starts the request for the Secrets.
+	// secretsNeeded is closed when the first BGPPeer with a passwordSecret is decoded.
 	secretsNeeded := make(chan struct{})
 	requestSecrets := sync.OnceFunc(func() { close(secretsNeeded) })
 	decode := func(u *unstructured.Unstructured) (*metallb.BGPObject, error) {
@@ -303,7 +303,7 @@ func gatewayInputs() []Input {
 			OnForbidden: ForbiddenReportIfInstalled,
 			Converter:   newUnstructuredConverter(convertGatewayInput, objectsIn),
 		}
-		if kind.Group == model.GatewayGroup { // only unreadable third-party policies make routes fail closed
+		if kind.Group == model.GatewayGroup { // an unreadable standard kind is skipped; a third-party policy fails closed
 			in.OnForbidden = ForbiddenIgnore
 		}
 		inputs = append(inputs, in)
@@ -329,8 +329,8 @@ func diffIngressRefs(
 			return added, removed
 		}
 
-		// If any class has changed, replace the references of all classes. Callers count references, so unchanged ones cancel
-		// out.
+		// Report all old class references as removed, and all new ones as added. Callers keep a count for each name, so a
+		// reference that is in both lists has no effect.
 		for _, config := range newConfigs {
 			added = append(added, classRefs(config)...)
 		}

@@ -19,7 +19,7 @@ func (b *Builder) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 
 	current := b.Current()
 	trial := &planTrial{plan: plan}
-	// The search needs a starting point that can be planned. An empty snapshot serves if lastGood does not.
+	// The search needs a snapshot that plans without a panic as its starting point. Use an empty one if lastGood fails.
 	if lastGood == nil || !trial.passes(lastGood.WithoutDeadNodes()) {
 		lastGood = model.EmptySnapshot()
 	}
@@ -33,8 +33,8 @@ func (v *NodeView) Isolate(lastGood *model.Snapshot, plan model.Planner) {
 	v.builder.Isolate(lastGood, withPeers(plan, v.nodeName, v.Current().Peers, model.EmptySnapshot()))
 }
 
-// withPeers wraps plan so that every snapshot first gets peers, and the nodes that are dead from the viewpoint of node.
-// last is the snapshot that was planned before.
+// withPeers returns a Planner that adds the peers of node, and the nodes that it considers dead, to each snapshot
+// before calling plan. last is the previously planned snapshot.
 func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.Snapshot) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		s = s.WithPeers(peers).WithDeadNodes(model.DeadNodes(node, peers), last)
@@ -42,7 +42,8 @@ func withPeers(plan model.Planner, node string, peers []model.Peer, last *model.
 	}
 }
 
-// planTrial tests whether snapshots can be planned without a panic. Each test starts from the last one that passed.
+// planTrial tests whether snapshots can be planned without a panic. Planning is incremental, so each test continues
+// from the last snapshot that passed.
 type planTrial struct{ plan model.Planner }
 
 // runPlan plans s, and returns the panic if there is one.
@@ -53,25 +54,26 @@ func (t *planTrial) runPlan(s *model.Snapshot) *guard.PanicError {
 // passes reports whether s can be planned without a panic.
 func (t *planTrial) passes(s *model.Snapshot) bool { return t.runPlan(s) == nil }
 
-// quarantine holds the snapshot parts whose planning panics. The published snapshot contains their fallbacks.
+// quarantine holds the parts of a snapshot, such as single Services, that make planning panic. The published snapshot
+// has a replacement for each of them.
 type quarantine map[model.SnapshotPart]quarantinedPart
 
 // quarantinedPart is the state of one snapshot part in quarantine.
 type quarantinedPart struct {
-	trial    *planTrial      // the test that the next version must pass
+	trial    *planTrial      // tests whether a new version still panics
 	lastGood *model.Snapshot // contains the last good version, if there is one
 	objects  []model.QuarantinedObject
 }
 
-// quarantineBadChanges applies the changes from lastGood to next, and quarantines the parts that fail the trial. It returns
-// next with fallbacks for those parts. It bisects the changes, so it also finds an object that panics only in
-// combination with another one.
+// quarantineBadChanges finds the changes between lastGood and next that make planning panic, and quarantines the
+// changed objects. It returns next with replacements for those objects. It bisects the changes, so it also finds an
+// object that panics only in combination with another one.
 func (q quarantine) quarantineBadChanges(trial *planTrial, lastGood, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(lastGood, next)
-	// Start from next with all changes undone. bisect then adds them back, and halves any group that panics.
+	// Undo all changes. bisect then reapplies them, and splits a group of changes in half whenever it panics.
 	admitted := next.Edit(func(e *model.Editor) { e.CopyParts(lastGood, changed...) })
 	if !trial.passes(admitted) {
-		return next // none of the changes is the cause
+		return next // planning panics even without the changes
 	}
 
 	var foundCause bool
@@ -92,8 +94,10 @@ func (q quarantine) quarantineBadChanges(trial *planTrial, lastGood, next *model
 	}
 	bisect(changed)
 
+	// If no cause was found, return next itself. A copy would be published as a new revision, and the caller would
+	// immediately retry and panic again.
 	if !foundCause {
-		return next // publishing a new revision would make the caller retry, and panic again, at once
+		return next
 	}
 	return admitted
 }
@@ -129,14 +133,14 @@ func (q quarantine) quarantinePart(
 	return result
 }
 
-// applyFallbacks returns next with each quarantined part replaced by its fallback from published. A part that has
-// changed since previous is tested again. If anything other than a Service has changed, all parts are tested again,
-// because such changes are rare and may have contributed to the panic.
+// applyFallbacks returns next with each quarantined object replaced by the version in published. A quarantined object
+// that has changed since previous gets another chance. If anything other than a Service has changed, all of them do,
+// because that change may have removed the cause of the panic.
 func (q quarantine) applyFallbacks(published, previous, next *model.Snapshot) *model.Snapshot {
 	changed := model.ChangedParts(previous, next)
 	retryAll := slices.ContainsFunc(changed, func(p model.SnapshotPart) bool { return p.Kind != model.ServicePart })
 
-	// Release the parts to retry from quarantine, and collect their last good versions and their tests.
+	// Take the objects that get another chance out of quarantine, and put their last good versions into lastGood.
 	trials := map[*planTrial]bool{}
 	lastGood := published
 	for part, entry := range q {
@@ -147,11 +151,11 @@ func (q quarantine) applyFallbacks(published, previous, next *model.Snapshot) *m
 		}
 	}
 
-	// The other parts keep the fallbacks that are already published.
+	// The objects that stay in quarantine keep their published replacements.
 	remaining := slices.Collect(maps.Keys(q))
 	next = next.Edit(func(e *model.Editor) { e.CopyParts(published, remaining...) })
 
-	// A released part that still panics is quarantined again here.
+	// Test the released objects. Any that still makes planning panic goes back into quarantine.
 	for trial := range trials {
 		next = q.quarantineBadChanges(trial, lastGood, next)
 	}

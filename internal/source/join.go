@@ -22,8 +22,8 @@ type joiner struct {
 	agents             agentTracker
 	interner           interner
 	metalLB            *metallb.Configuration
-	selectedNodeLabels map[string]bool // the label keys that nodeForSnapshot keeps
-	speakerlessNodes   []string        // see model.LoadBalancing.TakenOver
+	selectedNodeLabels map[string]bool // keys of the node labels that MetalLB objects select on
+	speakerlessNodes   []string        // nodes whose BGP sessions have moved from MetalLB to minato
 
 	gateways          *gateway.Graph
 	ingressRefs       referenceIndex
@@ -33,7 +33,7 @@ type joiner struct {
 
 	failedIngresses map[model.IngressName]model.QuarantinedObject // Ingresses for which joinIngress panicked
 	commitPanic     *guard.PanicError                             // set if the last commit panicked
-	rebuildFailed   bool                                          // joining all objects from scratch panicked too
+	rebuildFailed   bool                                          // the rebuild from scratch after that panic failed too
 }
 
 // serviceRecord holds a Service and its EndpointSlices. The slices may arrive before the Service, and may outlive it.
@@ -68,7 +68,7 @@ func (j *joiner) hasInitialLists() bool {
 // commit writes all changes since the last call to e.
 func (j *joiner) commit(e *model.Editor) {
 	e.SetComplete()
-	// Run this first, because the steps below consume the changes that it reads.
+	// This must come first, because it reads the lists of changes that the later steps clear.
 	j.invalidateGatewayRefs()
 
 	nodesChanged := j.Nodes.hasChanges()
@@ -170,8 +170,8 @@ func (j *joiner) applyServiceChanges(changed map[*serviceRecord]struct{}) {
 	}
 }
 
-// applySliceChanges stores the changed EndpointSlices in the records of their Services, and adds the records to changed. It
-// reports whether the endpoints of the Kubernetes API changed.
+// applySliceChanges stores the changed EndpointSlices in the records of their Services, and adds the records to
+// changed. It reports whether the endpoints of the Kubernetes API changed.
 func (j *joiner) applySliceChanges(changed map[*serviceRecord]struct{}) (apiChanged bool) {
 	for name, old := range j.EndpointSlices.takeChanges() {
 		// Remove the old version, and then insert the new one. The two may belong to different Services.
@@ -191,7 +191,7 @@ func (j *joiner) applySliceChanges(changed map[*serviceRecord]struct{}) (apiChan
 			changed[rec] = struct{}{}
 		}
 
-		// The EndpointSlice of the API has the same name as its Service.
+		// The API server's EndpointSlice is named default/kubernetes, like its Service.
 		if name == model.APIService {
 			apiChanged = true
 		}
@@ -223,7 +223,7 @@ func (j *joiner) commitServices(e *model.Editor, changed map[*serviceRecord]stru
 	j.claims.clearChanges()
 
 	for rec := range changed {
-		// joinService registers the Service's targets again, if it still forwards to other Services.
+		// Forget which Services this one forwards to. joinService records the current ones again.
 		j.shareIndex.removeService(rec)
 		if rec.object != nil {
 			e.SetService(j.joinService(rec))
@@ -252,8 +252,8 @@ func (j *joiner) joinService(rec *serviceRecord) *model.Service {
 	joined.ShadowingFrontends = j.shadowingFrontends(joined.Frontends)
 	j.addShares(rec, &joined.Service)
 
-	// Usually the result differs from the stored Service only in its EndpointSlices. Store the result instead in that
-	// case, so that the Service is in memory only once.
+	// To save memory, let the stored Service and the snapshot share one struct if they differ only in their
+	// EndpointSlices, as they usually do.
 	onlySlicesDiffer := rec.object == j.Services.byName[rec.name] &&
 		slices.Equal(joined.Frontends, rec.object.Frontends) &&
 		len(joined.Findings) == len(rec.object.Findings) &&
@@ -276,7 +276,7 @@ func (r *serviceRecord) withSlices(frontends []model.Frontend) *ServiceObject {
 		warnings := s.Findings
 		switch {
 		case s.Unusable:
-			// The findings of the slice already say why.
+			// Leave the slice out. s.Findings explains why.
 		case s.HiddenFromProxies && svc.Proxied:
 			warnings = model.Findings{model.SliceUnused.Findingf("EndpointSlice %s is not used: its label "+
 				"service.kubernetes.io/headless keeps it from proxies", s.Slice.Name)}

@@ -23,7 +23,7 @@ func (j *joiner) nextSnapshot(last *model.Snapshot) *model.Snapshot {
 		}
 	}
 
-	// The commit has panicked, in this batch or an earlier one. Save the panic, because reset clears it.
+	// An incremental update has panicked, so rebuild from scratch. Save the panic first, because reset clears it.
 	firstPanic := j.commitPanic
 	j.reset()
 	rebuildPanic := guard.Run(func() { next = model.EmptySnapshot().Edit(j.commit) })
@@ -57,8 +57,8 @@ func (j *joiner) reset() {
 	}
 }
 
-// joinIngressOrFailClosed calls joinIngress. If that panics, it quarantines the Ingress and returns a version that fails
-// closed.
+// joinIngressOrFailClosed calls joinIngress. If that panics, it quarantines the Ingress and returns a version that
+// fails closed.
 func (j *joiner) joinIngressOrFailClosed(ing *model.Ingress) *model.Ingress {
 	var joined *model.Ingress
 	panicErr := guard.Run(func() { joined = j.joinIngress(ing) })
@@ -73,7 +73,7 @@ func (j *joiner) joinIngressOrFailClosed(ing *model.Ingress) *model.Ingress {
 		Fallback: fallbackClosePaths,
 	}
 
-	// Drop spec.tls too, so that the second attempt looks up as little as possible.
+	// Retry with a version that rejects all requests. Drop spec.tls, so that its Secrets cannot cause another panic.
 	closed := ingress.FailClosedPaths(ing)
 	closed.TLS = nil
 	return j.joinIngress(closed)
@@ -102,7 +102,7 @@ func (j *joiner) quarantinedObjects() (objects []model.QuarantinedObject) {
 		})
 	}
 
-	// A panic in the commit as a whole has no single object as its cause, so this entry names none.
+	// A panic in commit cannot be traced to one object, so report it without an object name.
 	if j.commitPanic != nil {
 		description := "all objects were joined anew"
 		if j.rebuildFailed {

@@ -16,9 +16,8 @@ import (
 	"minato/internal/text/regexsize"
 )
 
-// Size limits for API objects. The API server limits only the bytes of an object, but the work grows with the product
-// of its list lengths. An object of 1 MB could therefore use all memory or take hours, and recovering from panics does
-// not help with that.
+// Size limits for API objects. The API server limits an object only in bytes, but minato's work grows with products
+// such as ports times addresses. Without these limits, an object of 1 MB could use all memory or take hours.
 const (
 	maxFrontends       = 200_000   // per Service
 	maxSourceRanges    = 1_000_000 // per Service, counted once for each load balancer frontend
@@ -116,7 +115,7 @@ func checkIngressSize(ing *networkingv1.Ingress) error {
 		}
 		paths += len(rule.HTTP.Paths)
 
-		// Every path counts, because another Ingress of the same host can turn it into a regular expression.
+		// Count every path as a regular expression, because another Ingress can enable use-regex for the whole host.
 		for _, path := range rule.HTTP.Paths {
 			if regexSize <= maxRegexSize {
 				regexSize += regexsize.Estimate(path.Path)

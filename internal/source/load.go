@@ -23,7 +23,7 @@ type LoadOptions struct {
 	EditBatch func(*Batch)
 }
 
-// maxConcurrentRequests limits parallel requests, because Load needs the Secrets of all Ingresses at the same time.
+// maxConcurrentRequests limits the parallel requests of Load, which may have to fetch a Secret for every Ingress.
 const maxConcurrentRequests = 16
 
 // Load builds one snapshot from r. It reads the Inputs of the selected components, then the objects that they refer to,
@@ -71,7 +71,7 @@ func Load(
 		editBatch = nil // only the first batch is edited
 	}
 
-	if opts.Restrictions.TakeOverAll { // in this mode, no setting names the agents' Service
+	if opts.Restrictions.TakeOverAll { // minato is not running here, so the agents' Service must be guessed
 		agentService := FindAgentService(builder.Current())
 		builder.Update(func(b *Batch) { b.Restrictions.AgentService = agentService })
 	}
@@ -100,16 +100,16 @@ func (r readRequest) query() Query { return cmp.Or(QueryByName(r.name), r.input.
 func pendingRequests(inputs []Input, requested map[readRequest]bool, last, next *model.Snapshot) []readRequest {
 	var pending []readRequest
 	for i, in := range inputs {
-		names := []model.ObjectName{{}} // the whole list
+		names := []model.ObjectName{{}} // an empty name requests the whole list
 		switch {
 		case in.Omitted:
-			// readAll returns an empty list for this request.
+			// Keep the request. readAll answers it with an empty list, without calling the Reader.
 		case in.DiffRefs != nil:
 			// The objects are read by name, so request only the names that are newly referenced.
 			names, _ = in.DiffRefs(last, next)
 			names = append(names, in.StaticRefs...)
 		case in.StartSignal != nil:
-			// Skip the Input until its signal has been given.
+			// Skip the Input while StartSignal is still open.
 			select {
 			case <-in.StartSignal:
 			default:

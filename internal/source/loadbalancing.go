@@ -20,12 +20,12 @@ type LoadBalancerDefaults struct {
 	Pools         []model.Pool          // used while there is no ConfigMap; may be empty
 	NoPoolHint    string                // tells users how to create a pool, if a Service is pending for lack of one
 	NodeNetworks  []netip.Prefix        // the subnets of the nodes' interfaces
-	ReservedAddrs map[netip.Addr]string // addresses in NodeNetworks that other machines use, and who uses them
+	ReservedAddrs map[netip.Addr]string // addresses that other machines use, each with a description of the machine
 	Links         *model.NodeNetworks
 
 	// PoolNamespace and Class must be set before any object is stored.
 	PoolNamespace string // defaults to metallb.PoolConfigNamespace
-	Class         string // see model.LoadBalancing
+	Class         string // if set, the only spec.loadBalancerClass that is served
 }
 
 // Namespace returns the namespace from which address pools are read.
@@ -86,8 +86,9 @@ func HasMetalLBLabel(labels map[string]string) bool {
 	})
 }
 
-// ConvertMetalLBPod converts a pod. ok is false if the pod has none of the MetalLBLabels, or if it is idle and not a
-// speaker. Readiness does not matter, because MetalLB's controller modifies Services before it is ready.
+// ConvertMetalLBPod converts a pod of MetalLB. ok is false for other pods, and for a controller pod that is terminating
+// or not running. A pod that is running but not ready counts, because MetalLB's controller already modifies Services
+// then.
 func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
 	out = MetalLBPod{
@@ -100,14 +101,14 @@ func ConvertMetalLBPod(pod *corev1.Pod) (out MetalLBPod, ok bool) {
 	return out, HasMetalLBLabel(pod.Labels) && (!out.Idle || out.SpeakerNode != "")
 }
 
-// commitLoadBalancing writes the load balancing configuration to e. It writes nothing until the whole configuration and
-// MetalLB's pods have been listed. A node tells its BGP peers when it has sent all routes, so a partial configuration
-// would make them drop the missing routes.
+// commitLoadBalancing writes the load balancing configuration to e, but only after all of it and MetalLB's pods have
+// been listed. With a partial configuration, a node would tell its BGP peers that it has sent all routes, and the peers
+// would drop the missing ones.
 func (j *joiner) commitLoadBalancing(e *model.Editor, namespacesChanged, nodesChanged bool) {
 	bgpListed, bgpChanged := j.bgpSyncStatus()
 	poolsChanged := j.PoolConfigs.hasChanges() || j.AddressPools.hasChanges() || j.L2Advertisements.hasChanges()
 
-	// Nodes matter because they determine whether the node selectors of two BGP objects overlap.
+	// A change of node labels can change whether two BGP objects select the same node.
 	if namespacesChanged || bgpChanged || poolsChanged || (nodesChanged && j.metalLB.BGPSelectsNodes()) {
 		j.updateMetalLBConfig(e)
 	}
@@ -182,8 +183,8 @@ func (j *joiner) describeRunningMetalLB() string {
 	return ""
 }
 
-// nodesWithoutSpeaker returns the sorted names of the nodes that have model.BGPNodeLabel and no MetalLB speaker. A
-// terminating speaker still counts, because its BGP sessions may still be open.
+// nodesWithoutSpeaker returns the sorted names of the nodes that are labeled minato.io/bgp=true and run no MetalLB
+// speaker. A terminating speaker counts as running, because its BGP sessions may still be open.
 func (j *joiner) nodesWithoutSpeaker() (nodes []string) {
 	hasSpeaker := map[string]bool{}
 	for pod := range j.metalLBPods {
@@ -199,8 +200,8 @@ func (j *joiner) nodesWithoutSpeaker() (nodes []string) {
 	return nodes
 }
 
-// bgpSyncStatus reports whether all BGP resources have been listed, and whether they or their Secrets have changed since the
-// last join.
+// bgpSyncStatus reports whether all BGP resources have been listed, and whether they or their Secrets have changed
+// since the last join.
 func (b *Batch) bgpSyncStatus() (listed, changed bool) {
 	listed = true
 	changed = b.BGPSecrets.hasChanges()

@@ -12,7 +12,7 @@ import (
 // scaleDownTaint is the taint that the cluster autoscaler puts on a node before deleting it.
 const scaleDownTaint = "ToBeDeletedByClusterAutoscaler"
 
-// ConvertNode converts a Node from the API. It is pure. Netns stays empty, because the API does not know it.
+// ConvertNode converts a Node from the API. It has no side effects.
 func ConvertNode(node *corev1.Node) *model.Node {
 	out := &model.Node{Name: node.Name, Zone: node.Labels[corev1.LabelTopologyZone], Labels: node.Labels}
 	_, out.NoLoadBalancers = node.Labels[corev1.LabelNodeExcludeBalancers]
@@ -44,11 +44,10 @@ func ConvertNode(node *corev1.Node) *model.Node {
 	return out
 }
 
-// parseNodeAddrs returns the internal addresses of a Node as primary, and its other external addresses as external. If
-// the Node has no internal address, its external addresses become the primary ones.
+// parseNodeAddrs returns the InternalIPs of a Node as primary, and its ExternalIPs as external, without duplicates. If
+// the Node has no InternalIP, its ExternalIPs are returned as primary instead.
 func parseNodeAddrs(addresses []corev1.NodeAddress) (primary, external []netip.Addr) {
 	for _, addrType := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
-		// Internal addresses come first. External ones are added to primary only if it is still empty after that.
 		dst := &primary
 		if len(primary) > 0 {
 			dst = &external

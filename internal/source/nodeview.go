@@ -17,16 +17,21 @@ type NodeView struct {
 
 	mu              sync.Mutex // guards the fields below
 	frozen          bool
-	builderSnapshot *model.Snapshot // the latest snapshot taken from the Builder; not updated while frozen
+	builderSnapshot *model.Snapshot // not updated while frozen
 	peers           []model.Peer
-	current         *model.Snapshot // base with the peers and dead nodes added
-	needsRebuild    bool            // current must be rebuilt
+	current         *model.Snapshot // builderSnapshot with the peers and dead nodes added
+	needsRebuild    bool            // current is outdated
 }
 
 // NewNodeView returns the view of builder for the named node. Subscribers learn of the Builder's snapshots only while
 // Run is running.
 func NewNodeView(builder *Builder, node string) *NodeView {
-	return &NodeView{builder: builder, nodeName: node, builderSnapshot: model.EmptySnapshot(), current: model.EmptySnapshot()}
+	return &NodeView{
+		builder:         builder,
+		nodeName:        node,
+		builderSnapshot: model.EmptySnapshot(),
+		current:         model.EmptySnapshot(),
+	}
 }
 
 // Run notifies subscribers of the Builder's new snapshots until ctx is canceled.
@@ -74,7 +79,6 @@ func (v *NodeView) SetPeers(peers []model.Peer) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
-	// Bring the view up to date before the peers change.
 	v.currentLocked()
 	v.peers = peers
 	v.needsRebuild = true

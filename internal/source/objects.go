@@ -43,19 +43,20 @@ type Batch struct {
 	GatewayAPI        GatewayObjects
 	GatewayConfigMaps Objects[*CAObject] // ConfigMaps that Gateway API objects refer to
 
-	controllers controllerState // see NginxConfigMaps
+	controllers controllerState // the ConfigMaps and settings of the ingress controllers that minato replaces
 
 	Restrictions  AdminRestrictions // must be set before any object is stored
 	LoadBalancing LoadBalancerDefaults
 
 	// LocalNodeOnly means that Nodes contains only the agent's own node. Any address may then belong to another node.
 	LocalNodeOnly bool
-	APIAddrs      []netip.Addr // see model.LoadBalancing
+	APIAddrs      []netip.Addr // IPs of the Kubernetes API, such as that of controlPlaneEndpoint
 
 	agentAPIAddrs         []netip.AddrPort // addresses at which agents reach the API
-	reservedAddrsUpToDate bool             // false if the cluster's reserved addresses must be recomputed
+	reservedAddrsUpToDate bool             // false if updateReservedAddrs must run
 
-	quarantined map[objectCollection]map[model.ObjectName]model.QuarantinedObject // filled by Store
+	// quarantined lists, for each kind, the objects that could not be converted.
+	quarantined map[objectCollection]map[model.ObjectName]model.QuarantinedObject
 }
 
 func newBatch() Batch {
@@ -95,9 +96,9 @@ func newBatch() Batch {
 	}
 }
 
-// ReserveAPIAddr keeps Services from taking an address at which this process's agents reach the API. An agent that a
-// Service cuts off from the API would never learn that the Service was deleted. It may be called before any object is
-// stored.
+// ReserveAPIAddr keeps Services from using an address at which the agents reach the API. Such a Service would cut the
+// agents off from the API, so they would not even learn of its deletion. ReserveAPIAddr may be called before any object
+// is stored.
 func (b *Batch) ReserveAPIAddr(addr netip.AddrPort) {
 	if !slices.Contains(b.agentAPIAddrs, addr) {
 		b.agentAPIAddrs = append(b.agentAPIAddrs, addr)
@@ -171,8 +172,8 @@ func (s *Objects[T]) Sorted() []T {
 	return slices.SortedFunc(maps.Values(s.byName), func(a, b T) int { return s.nameOf(a).Compare(s.nameOf(b)) })
 }
 
-// setForbidden records whether the list is empty only because RBAC forbids reading it. When that changes, the objects
-// count as not listed until the next Replace.
+// setForbidden records whether RBAC forbids listing the objects. When the permission changes, the stored list is
+// outdated, so isListed is false until the next Replace.
 func (s *Objects[T]) setForbidden(forbidden bool) {
 	if forbidden != s.isForbidden {
 		s.isForbidden = forbidden
@@ -207,8 +208,8 @@ func (s *Objects[T]) recordChange(name model.ObjectName) {
 	}
 }
 
-// takeChanges returns the previous value of each object that changed since the last call. It records further changes in
-// a new map, because Go maps never shrink: ranging over the old map would forever cost as much as the initial list.
+// takeChanges returns the previous value of each object that changed since the last call. It starts a new map instead
+// of clearing the old one, which would stay as large, and as slow to iterate, as the initial list.
 func (s *Objects[T]) takeChanges() map[model.ObjectName]T {
 	changed := s.changed
 	s.changed = map[model.ObjectName]T{}

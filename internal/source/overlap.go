@@ -35,7 +35,8 @@ func (j *joiner) updateOverlaps(f model.Frontend) {
 	}
 }
 
-// overlapCandidates yields the claims that may overlap a NodePort. Usually there are none.
+// overlapCandidates yields a claim on the NodePort's port for each node address that some Service uses as an external
+// address. Usually there are no such addresses.
 func (m *machineIndex) overlapCandidates(nodePort model.Frontend) iter.Seq[claim] {
 	return func(yield func(claim) bool) {
 		for addr := range m.overlapAddrs {
@@ -51,14 +52,15 @@ func (m *machineIndex) overlapCandidates(nodePort model.Frontend) iter.Seq[claim
 	}
 }
 
-// updateOverlap records whether c overlaps a NodePort, and marks the Services involved as dirty.
+// updateOverlap records whether c is also a NodePort on a node's address, and adds the Services involved to
+// dirtyServices.
 func (j *joiner) updateOverlap(c claim) {
 	claims := &j.claims
 	addrHolder := claims.holders[c]
 	nodePortHolder := claims.holders[c.nodePortClaim()]
 
 	_, wasOverlap := claims.overlaps[c]
-	// An overlap needs a Service on the address, a Service on the NodePort, and a node that serves NodePorts there.
+	// Two Services compete only if the address belongs to a node that serves NodePorts on it.
 	isOverlap := addrHolder != nil && nodePortHolder != nil && j.machines.nodePortAddrs[c.addr.Addr()] > 0
 	if !isOverlap && !wasOverlap {
 		return
@@ -78,7 +80,7 @@ func (j *joiner) updateOverlap(c claim) {
 	}
 }
 
-// isOverlap reports whether c overlaps a NodePort, and the cluster has reserved neither of the two.
+// isOverlap reports whether c competes with a NodePort. That is not so if the cluster has reserved either of them.
 func (t *claimTable) isOverlap(c claim) bool {
 	_, overlaps := t.overlaps[c]
 	return overlaps && t.systemOwner(c) == "" && t.systemOwner(c.nodePortClaim()) == ""
@@ -95,8 +97,8 @@ func (t *claimTable) losesToNodePort(c claim) bool {
 	return nodePortHolder.CompareAge(&addrHolder.Service) < 0
 }
 
-// shadowingFrontends looks at the NodePorts in held. It returns, sorted, the frontends that take precedence over one of
-// those NodePorts on the address of a node.
+// shadowingFrontends returns the node addresses at which a NodePort in held does not apply, because an externalIP or a
+// load balancer address with the same port takes precedence. The result is sorted.
 func (j *joiner) shadowingFrontends(held []model.Frontend) []model.Frontend {
 	var shadowing []model.Frontend
 	for _, f := range held {
@@ -128,7 +130,7 @@ func (t *claimTable) overlapConflicts() []model.Conflict {
 		nodePortHolder := t.holders[c.nodePortClaim()]
 		winner := addrHolder
 		losers := []*serviceRecord{nodePortHolder}
-		// If the NodePort is older, it beats every Service that wants the address.
+		// If the NodePort's Service is older than the address's holder, all Services that want the address lose.
 		if t.losesToNodePort(c) {
 			winner = nodePortHolder
 			losers = append([]*serviceRecord{addrHolder}, t.contenders[c]...)

@@ -44,8 +44,8 @@ func binaryDataProblem(configMap *corev1.ConfigMap) string {
 	return fmt.Sprintf("key %s is in binaryData; write it as UTF-8, in data", slices.Min(keys))
 }
 
-// parameterMap prepares a ConfigMap for nginx.ParseParameters, and marks the keys that minato's flags override as
-// ignored. problem says why the ConfigMap is unusable, if it is.
+// parameterMap wraps the data of a ConfigMap for nginx.ParseParameters. Keys that conflict with minato's own flags are
+// marked as ignored. problem says why the ConfigMap is unusable, if it is.
 func (r AdminRestrictions) parameterMap(
 	name model.ObjectName, data map[string]string, problem string,
 ) nginx.ParameterMap {
@@ -59,7 +59,8 @@ func (r AdminRestrictions) parameterMap(
 	return m
 }
 
-// refreshClassParameters rebuilds the parameters of all served classes, and returns the classes whose parameters changed.
+// refreshClassParameters rebuilds the parameters of all served classes, and returns the classes whose parameters
+// changed.
 func (j *joiner) refreshClassParameters() (changed []model.ObjectName) {
 	previous := j.parametersByClass
 	j.parametersByClass = map[string]*model.ProxyConfig{}
@@ -76,7 +77,7 @@ func (j *joiner) refreshClassParameters() (changed []model.ObjectName) {
 			// Keep the old settings until the new ConfigMap is loaded, so that the Ingresses do not briefly fail closed.
 			defaults := j.buildClassParameters(&IngressClassObject{Name: class.Name})
 			current = new(*cmp.Or(old, defaults))
-			// Refer to the new ConfigMap already, so that it is requested.
+			// List the new ConfigMap as a reference, so that it gets fetched.
 			current.ReferencedConfigMaps = []model.ObjectName{class.parameters.ObjectName}
 		case class.parameters != (model.ObjectRef{}):
 			current = j.buildClassParameters(class)
@@ -101,7 +102,7 @@ func (j *joiner) isConfigMapPending(ref model.ObjectRef) bool {
 // buildClassParameters builds the settings of one of minato's IngressClasses from the ConfigMap in its spec.parameters.
 func (j *joiner) buildClassParameters(class *IngressClassObject) *model.ProxyConfig {
 	ref := class.parameters
-	// The list has one entry if spec.parameters names a ConfigMap. If it stays empty, the defaults apply.
+	// configMaps has at most one entry. Without one, the default settings apply.
 	var configMaps []nginx.ParameterMap
 	if ref.Kind == ConfigMapKind.Name && ref.Namespace != "" {
 		configMap := cmp.Or(j.IngressConfigMaps.byName[ref.ObjectName], MissingHeadersConfigMap(ref.ObjectName, nil))
@@ -125,7 +126,8 @@ func (j *joiner) buildClassParameters(class *IngressClassObject) *model.ProxyCon
 	return settings
 }
 
-// isPrimaryClass reports whether class controls the connection settings of the address that minato's classes share.
+// isPrimaryClass reports whether the connection settings of a class take effect. minato's classes share one IP address,
+// so only one of them can define these settings.
 func (r AdminRestrictions) isPrimaryClass(class string) bool {
 	return r.TakeOverAll || class == cmp.Or(r.IngressClass, DefaultIngressClass)
 }
@@ -161,8 +163,8 @@ func (j *joiner) classParameters() []*model.ProxyConfig {
 	return configs
 }
 
-// applyClassParameters applies the parameters of an Ingress's class, if there are any, to the Ingress. If the parameters are
-// unusable, the Ingress fails closed.
+// applyClassParameters applies the parameters of an Ingress's class, if there are any, to the Ingress. If the
+// parameters are unusable, the Ingress fails closed.
 func (j *joiner) applyClassParameters(ing *model.Ingress) {
 	params := j.parametersByClass[ing.Class]
 	ing.Parameters = params

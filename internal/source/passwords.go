@@ -20,15 +20,15 @@ import (
 // because the Ingress chooses the format.
 type PasswordObject struct {
 	Name          model.ObjectName
-	htpasswdUsers userSet // from the key "auth", which contains an htpasswd file
-	usersFromKeys userSet // from all keys, with one key for each user
+	htpasswdUsers userSet // from the htpasswd file in the key "auth"
+	usersFromKeys userSet // each key is a user name, and its value the password hash
 	checksum      [sha256.Size]byte
 }
 
 // userSet is the result of parsing a password Secret in one format. Its messages never contain any part of a password.
 type userSet struct {
 	passwords model.Passwords
-	problem   string // why the Ingress must fail closed
+	problem   string // why the Secret is unusable, which makes the Ingress fail closed
 	warning   string // describes users who cannot log in
 }
 
@@ -43,8 +43,8 @@ func MissingPasswordSecret(name model.ObjectName, readErr error) *PasswordObject
 func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 	out := &PasswordObject{Name: model.NameOf(secret)}
 
-	// For the format with one key per user, build an htpasswd file from all keys. The checksum lets equal detect changes
-	// without keeping the passwords.
+	// Build an htpasswd file with one line for each key of the Secret. Also compute a checksum, with which changes can be
+	// detected without keeping the passwords.
 	var htpasswd bytes.Buffer
 	digest := sha256.New()
 	for _, user := range slices.Sorted(maps.Keys(secret.Data)) {
@@ -61,16 +61,17 @@ func ConvertPasswordSecret(secret *corev1.Secret) *PasswordObject {
 		return "the second line of a value"
 	})
 
-	// For the other format, the key "auth" is the htpasswd file.
 	if file, ok := secret.Data["auth"]; ok {
-		out.htpasswdUsers = parseUsers(file, func(line nginx.InvalidLine) string { return fmt.Sprintf("line %d", line.Number) })
+		out.htpasswdUsers = parseUsers(file, func(line nginx.InvalidLine) string {
+			return fmt.Sprintf("line %d", line.Number)
+		})
 	} else {
 		out.htpasswdUsers.problem = `it has no key "auth"`
 	}
 	return out
 }
 
-// parseUsers parses an htpasswd file. describeLine tells the owner of the Secret where an invalid line is.
+// parseUsers parses an htpasswd file. describeLine names an invalid line for the warning, as in "line 3".
 func parseUsers(htpasswd []byte, describeLine func(nginx.InvalidLine) string) userSet {
 	users, invalid := nginx.ParseHtpasswd(string(htpasswd))
 	cache := &loginCache{verify: users.CheckPassword, salt: rand.Text()}
@@ -129,14 +130,14 @@ func (p *PasswordObject) equal(other *PasswordObject) bool {
 	return p.checksum == other.checksum && p.htpasswdUsers.problem == other.htpasswdUsers.problem
 }
 
-// resolveBasicAuthUsers resolves the users for the basic authentication of an Ingress. If their Secret is unusable, the Ingress
-// fails closed.
+// resolveBasicAuthUsers resolves the users for the basic authentication of an Ingress. If their Secret is unusable, the
+// Ingress fails closed.
 func (j *joiner) resolveBasicAuthUsers(ing *model.Ingress) {
 	if ing.Policy().Access == nil || ing.Policy().Access.Basic == nil {
 		return
 	}
 
-	// Copies of the Ingress share the policy, so copy each level before changing it.
+	// Other copies of the Ingress point to the same structs, so modify copies.
 	access := *ing.Policy().Access
 	basic := *access.Basic
 	access.Basic = &basic
@@ -150,7 +151,7 @@ func (j *joiner) resolveBasicAuthUsers(ing *model.Ingress) {
 	}
 	basic.Passwords = users.passwords
 
-	if users.problem != "" && basic.Secret != "" { // without a Secret name, the Ingress already fails closed
+	if users.problem != "" && basic.Secret != "" { // a missing Secret name has been reported already
 		ing.FailClosed(fmt.Sprintf("basic authentication with Secret %s (%s)", basic.Secret, users.problem))
 	}
 	if users.warning != "" {

@@ -14,7 +14,7 @@ type referenceKind uint8
 const (
 	refIngressClass referenceKind = iota
 	refCertificate
-	refDefaultCertificate // a reference of this kind has no name
+	refDefaultCertificate // the Ingress uses the default certificate; the name is empty
 	refPasswordSecret
 	refHeadersConfigMap
 )
@@ -42,7 +42,6 @@ func ingressReferences(ing *model.Ingress) []reference {
 			refs = append(refs, reference{refCertificate, inSameNamespace(t.Secret)})
 		}
 	}
-	// TLS may be nil, in which case Secrets returns nothing.
 	for _, name := range ing.Policy().TLS.Secrets() {
 		refs = append(refs, reference{refCertificate, name})
 	}
@@ -81,8 +80,8 @@ func (r referenceIndex) replaceIngress(old, current *model.Ingress) {
 	}
 }
 
-// takenOverIndex indexes the references of taken-over Ingresses after they are joined. The settings of a class, such as
-// a custom annotation prefix, can add references that the Ingress did not have before the join.
+// takenOverIndex indexes the references of Ingresses after the settings of the replaced controller are applied. These
+// settings can add references: with a custom annotation prefix, for example, other annotations name the Secrets.
 type takenOverIndex struct {
 	refs            referenceIndex
 	joinedIngresses map[model.IngressName]*model.Ingress
@@ -92,7 +91,7 @@ func newTakenOverIndex() takenOverIndex {
 	return takenOverIndex{refs: referenceIndex{}, joinedIngresses: map[model.IngressName]*model.Ingress{}}
 }
 
-// setIngress records the references of a joined Ingress. It removes them if ing is nil or not taken over.
+// setIngress updates the references of one Ingress. It removes them if ing is nil or has no TakenOverConfig.
 func (t takenOverIndex) setIngress(name model.IngressName, ing *model.Ingress) {
 	if ing != nil && ing.TakenOverConfig == nil {
 		ing = nil

@@ -12,14 +12,13 @@ import (
 type AdminRestrictions struct {
 	NodePortRanges    []netip.Prefix // limits NodePorts to node addresses in these ranges; empty means all addresses
 	RefuseExternalIPs bool           // ignore spec.externalIPs (CVE-2020-8554)
-	MachineAddrs      []netip.Addr   // addresses besides those of the Nodes on which system ports are reserved
-	// ProxySettings are the settings of an agent, and override NodePortRanges. Both fields must be set before Nodes are
-	// read.
+	MachineAddrs      []netip.Addr   // non-Node addresses on which SystemPorts are reserved too
+	// ProxySettings are the agent's kube-proxy settings. They override NodePortRanges. Set both before Nodes are read.
 	ProxySettings *model.KubeProxySettings
 
 	model.IngressPolicy
-	// IngressClass limits this process to one of minato's IngressClasses, plus the taken-over classes. If it is empty,
-	// all of minato's classes are served.
+	// IngressClass, if set, is the only one of minato's own IngressClasses that this process serves. Classes taken over
+	// from other controllers are served regardless.
 	IngressClass string
 	// GatewayClass limits this process to one of minato's GatewayClasses. If it is empty, all of them are served.
 	GatewayClass string
@@ -30,7 +29,7 @@ type AdminRestrictions struct {
 	TrustsProxies bool
 	ProxyProtocol bool // --proxy-protocol is set
 
-	SystemPorts []model.SystemPort // reserved on all machines, in addition to model.SystemPorts
+	SystemPorts []model.SystemPort // ports that Services may not use on any node, besides model.SystemPorts
 
 	// AgentService is the Service that selects the agent pods, or zero if there is none. It may be set at any time.
 	AgentService model.ServiceName
@@ -39,8 +38,8 @@ type AdminRestrictions struct {
 	AgentNodes []string
 }
 
-// dropRefusedExternalIPs returns svc without its externalIP frontends, and with a warning, if the administrator has disabled
-// externalIPs.
+// dropRefusedExternalIPs returns svc without its externalIP frontends, and with a warning, if the administrator has
+// disabled externalIPs.
 func (r AdminRestrictions) dropRefusedExternalIPs(svc *ServiceObject) *ServiceObject {
 	isExternalIP := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 	if !r.RefuseExternalIPs || !slices.ContainsFunc(svc.Frontends, isExternalIP) {

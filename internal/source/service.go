@@ -24,8 +24,8 @@ const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
 // defaultAffinityTimeout is the API's default for sessionAffinityConfig.clientIP.timeoutSeconds.
 const defaultAffinityTimeout = 10800 * time.Second
 
-// ServiceObject is a converted Service before it is joined with other objects. It has every frontend that the Service
-// requests, even one that another Service holds. Do not use its Slices, which may come from an outdated snapshot.
+// ServiceObject is a converted Service, before conflicts are resolved and EndpointSlices are attached. Its Frontends
+// include addresses that another Service may win. Do not use its Slices, which may be outdated.
 type ServiceObject struct{ model.Service }
 
 func (s *ServiceObject) objectName() model.ObjectName { return s.Name }
@@ -48,7 +48,7 @@ func ConvertService(apiSvc *corev1.Service) *ServiceObject {
 	svc.Name = model.NameOf(apiSvc)
 	svc.Created = apiSvc.CreationTimestamp.UTC() // in UTC, so that equal times compare equal however they were decoded
 	svc.HasKongPlugins = strings.TrimSpace(apiSvc.Annotations[model.KongPluginsAnnotation]) != ""
-	// If a Gateway owns the Service, keep the annotations, so that the leader can reconcile them.
+	// minato manages the annotations of a Service that a Gateway owns, so it needs their current values.
 	if owner := metav1.GetControllerOfNoCopy(apiSvc); owner != nil && owner.Kind == model.KindGateway {
 		svc.GatewayUID = string(owner.UID)
 		svc.GatewayAnnotations = apiSvc.Annotations
@@ -74,7 +74,7 @@ func ConvertService(apiSvc *corev1.Service) *ServiceObject {
 	annotations, annotationFindings := annotation.Parse("Service", apiSvc.Annotations)
 	svc.LoadBalancer = parseAddressRequest(apiSvc, annotations, &warnings)
 	if apiSvc.Labels[model.ManagedByLabel] == model.GatewayManager {
-		// The leader compares the labels of a Gateway's Service, so keep them even if the Service has type ClusterIP.
+		// minato manages the labels of a Gateway's Service, so keep them even if its type is not LoadBalancer.
 		svc.LoadBalancer.Labels = apiSvc.Labels
 	}
 

@@ -9,12 +9,12 @@ import (
 	"minato/internal/model"
 )
 
-// SharesAnnotation is an EndpointSlice annotation that makes the kernel forward a Service's ports to other Services.
-// Its value is a JSON object that maps each port name to weighted targets, called shares. With this annotation, nodes
-// need not read Gateways and routes.
+// SharesAnnotation is an EndpointSlice annotation that splits the connections to a Service among other Services, in the
+// kernel. Its value is a JSON object that maps each port name to a list of shares: target Services with weights. This
+// lets nodes forward a Gateway's traffic without reading Gateways and routes.
 //
-// The annotation is not on the Service, because only an account that can write EndpointSlices may direct traffic into
-// other namespaces (CVE-2021-25740).
+// The annotation is on the EndpointSlice and not on the Service, so that directing traffic into other namespaces
+// requires permission to write EndpointSlices (CVE-2021-25740).
 const SharesAnnotation = "minato.io/shares"
 
 // shareJSON is the JSON form of a model.Share in SharesAnnotation. A share for an invalid backend has only a weight.
@@ -46,8 +46,8 @@ func EncodeShares(ports []model.GatewayPort) string {
 	return string(text)
 }
 
-// Limits for SharesAnnotation. Routes have lower limits, but anyone who can write EndpointSlices can set the annotation
-// directly.
+// These limit the value of SharesAnnotation. The limits of Gateway API routes are lower but not sufficient, because
+// anyone who can write EndpointSlices can set the annotation directly.
 const (
 	maxSharesBytes   = 256 << 10
 	maxSharesPerPort = 256
@@ -125,8 +125,8 @@ func (s shareIndex) removeService(rec *serviceRecord) {
 	delete(s.targetsByService, rec)
 }
 
-// addShares sets svc.Shares from the first EndpointSlice of svc that has SharesAnnotation. svc is the next version of
-// the Service in rec. A port with invalid shares gets no endpoints, so it refuses connections.
+// addShares sets svc.Shares, the weighted Services to which svc forwards its traffic. They come from the first
+// EndpointSlice that has SharesAnnotation. A port with invalid shares gets no endpoints, so it refuses connections.
 func (j *joiner) addShares(rec *serviceRecord, svc *model.Service) {
 	i := slices.IndexFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.Shares != "" })
 	if i < 0 {
@@ -164,7 +164,7 @@ func (j *joiner) addShares(rec *serviceRecord, svc *model.Service) {
 	svc.Findings.Add(warnings.All()...)
 }
 
-// shareResolver looks up the target Services for the shares of one Service.
+// shareResolver looks up the Services to which one Service forwards its traffic (see SharesAnnotation).
 type shareResolver struct {
 	joiner            *joiner
 	forwardingService *serviceRecord
@@ -172,7 +172,7 @@ type shareResolver struct {
 	numBackends       int                                  // total for the ports resolved so far
 }
 
-// resolvePort resolves all shares of one port. It fails if they exceed a limit.
+// resolvePort looks up the target Services of one port. It fails if the shares or their backends exceed a limit.
 func (r *shareResolver) resolvePort(shares []shareJSON, protocol model.Protocol) ([]model.ServiceShare, error) {
 	if err := checkShares(shares); err != nil {
 		return nil, err

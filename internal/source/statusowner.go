@@ -47,12 +47,12 @@ func detectStatusAuthor(svc *corev1.Service) model.StatusAuthor {
 	case slices.ContainsFunc(entries, isProxy):
 		return model.AuthorCloud
 	case managedByMetalLB:
-		// Check this before the finalizer, which may be left over from an earlier load balancer, such as the one in k3s.
+		// managedFields is more reliable than the finalizer, which an earlier load balancer may have left behind.
 		return model.AuthorMetalLB
 	case slices.Contains(svc.Finalizers, CloudFinalizer):
 		return model.AuthorCloud
 	case !hasManager && metalLBAnnotation(svc, "ip-allocated-from-pool") != "":
-		// The annotation is a last resort, because it stays when another controller replaces MetalLB.
+		// MetalLB's annotation is the weakest evidence, because it stays when another controller replaces MetalLB.
 		return model.AuthorMetalLB
 	}
 	return model.AuthorUnknown

@@ -10,18 +10,18 @@ import (
 // machineIndex tracks the addresses of the cluster's machines, and the frontends that depend on them. With it, adding
 // or removing a node needs no loop over all nodes or Services.
 type machineIndex struct {
-	nodeCountByAddr map[netip.Addr]int   // number of nodes that have the address
-	addrCountByIs6  map[bool]int         // number of node addresses, keyed by Is6
-	extraAddrs      []netip.Addr         // see AdminRestrictions.MachineAddrs
-	apiAddrs        []netip.Addr         // see Batch.APIAddrs
-	localNodeOnly   bool                 // see Batch.LocalNodeOnly
+	nodeCountByAddr map[netip.Addr]int
+	addrCountByIs6  map[bool]int         // number of IPv4 (false) and IPv6 (true) node addresses
+	extraAddrs      []netip.Addr         // copy of AdminRestrictions.MachineAddrs
+	apiAddrs        []netip.Addr         // copy of Batch.APIAddrs
+	localNodeOnly   bool                 // copy of Batch.LocalNodeOnly
 	pools           *model.LoadBalancing // nil until the pools are loaded
 
 	servicesByExternalAddr map[netip.Addr][]*serviceRecord // keyed by load balancer address or externalIP
-	systemPortClaims       map[claim]int                   // number of frontends, for claims on a system port
+	systemPortClaims       map[claim]int                   // frontends on a port such as the kubelet's, counted
 
 	nodePortAddrs map[netip.Addr]int      // number of nodes that serve NodePorts on the address
-	overlapAddrs  map[netip.Addr]struct{} // addresses in both nodePortAddrs and servicesByExternalAddr
+	overlapAddrs  map[netip.Addr]struct{} // NodePort addresses that a Service also uses as external
 }
 
 func newMachineIndex() machineIndex {
@@ -43,7 +43,8 @@ func addCount[K comparable](counts map[K]int, key K, delta int) {
 	}
 }
 
-// indexNodeAddrs adds the addresses of a node to the machine index (delta +1), or removes them (delta -1). node may be nil.
+// indexNodeAddrs adds the addresses of a node to the machine index (delta +1), or removes them (delta -1). node may be
+// nil.
 func (j *joiner) indexNodeAddrs(node *model.Node, delta int) {
 	if node == nil {
 		return
@@ -55,7 +56,8 @@ func (j *joiner) indexNodeAddrs(node *model.Node, delta int) {
 		j.markServicesDirty(addr)
 	}
 
-	// Track the addresses that serve NodePorts, and recheck the Services that use one of them as an external address.
+	// Count the addresses that serve NodePorts. A Service that uses one as its external address may now win or lose a port
+	// to a NodePort, so recheck those Services.
 	nodeWithSettings := model.Node{
 		Addrs:     node.Addrs,
 		NodePorts: j.Restrictions.NodePortRanges,
@@ -86,7 +88,7 @@ func (m *machineIndex) updateOverlapAddr(addr netip.Addr) {
 	}
 }
 
-// markServicesDirty marks all Services with the external address addr to be joined again.
+// markServicesDirty schedules all Services with the external address addr to be rebuilt.
 func (j *joiner) markServicesDirty(addr netip.Addr) {
 	for _, rec := range j.machines.servicesByExternalAddr[addr] {
 		j.claims.dirtyServices[rec] = struct{}{}
@@ -100,7 +102,7 @@ func (j *joiner) indexFrontends(rec *serviceRecord, delta int) {
 
 	for _, f := range rec.object.Frontends {
 		c := claim{f.Addr, f.Protocol}
-		// The frontend uses a port of a cluster component, so the reserved addresses must be recomputed.
+		// If a cluster component uses the same port, the reserved addresses must be recomputed.
 		if j.systemPortOwner(c) != "" {
 			addCount(m.systemPortClaims, c, delta)
 			j.reservedAddrsUpToDate = false
@@ -174,7 +176,7 @@ func (j *joiner) systemClaims() map[claim]string {
 // updateReservedAddrs recomputes the addresses that the cluster reserves. It must run after a change to the nodes, to
 // the API's endpoints, or to the Services that request system ports.
 func (j *joiner) updateReservedAddrs() {
-	// Changed settings can turn any external address into a machine address, so mark all Services that have one.
+	// These settings decide which addresses count as a machine's, so rebuild all Services with an external address.
 	if j.machineSettingsChanged() {
 		m := &j.machines
 		m.localNodeOnly = j.LocalNodeOnly
@@ -189,7 +191,8 @@ func (j *joiner) updateReservedAddrs() {
 	j.reservedAddrsUpToDate = true
 }
 
-// machineSettingsChanged reports whether the settings in the Batch differ from their copies in the machine index.
+// machineSettingsChanged reports whether LocalNodeOnly, MachineAddrs or APIAddrs has changed since the last call to
+// updateReservedAddrs.
 func (j *joiner) machineSettingsChanged() bool {
 	m := &j.machines
 	return m.localNodeOnly != j.LocalNodeOnly ||
@@ -197,8 +200,8 @@ func (j *joiner) machineSettingsChanged() bool {
 		!slices.Equal(m.apiAddrs, j.APIAddrs)
 }
 
-// mayBeMachineAddr reports whether addr may belong to one of the cluster's machines. The unspecified address matches
-// any machine address of its IP family.
+// mayBeMachineAddr reports whether addr may belong to one of the cluster's machines. 0.0.0.0 and :: stand for a
+// NodePort, and match if any machine has an address of that IP family.
 func (m *machineIndex) mayBeMachineAddr(addr netip.Addr) bool {
 	if m.localNodeOnly {
 		return true // the addresses of the other nodes are unknown
@@ -210,8 +213,8 @@ func (m *machineIndex) mayBeMachineAddr(addr netip.Addr) bool {
 	return m.nodeCountByAddr[addr] > 0 || slices.Contains(m.extraAddrs, addr)
 }
 
-// setFrontendFlags returns frontends with SharedWithHost and Foreign set on each load balancer frontend. It copies the
-// slice only if a frontend changes.
+// setFrontendFlags returns frontends with the fields SharedWithHost and Foreign set for each load balancer address. It
+// copies the slice only if a frontend changes.
 func (m *machineIndex) setFrontendFlags(svc *model.Service, frontends []model.Frontend) []model.Frontend {
 	mark := func(f model.Frontend) model.Frontend {
 		if f.Kind == model.LoadBalancer {
@@ -241,8 +244,8 @@ func hasForeignStatus(svc *model.Service) bool {
 	return author != model.AuthorMinato && author != model.AuthorMetalLB
 }
 
-// updatePools stores the new address pools. If the external address of a Service has entered or left a pool, it writes
-// that Service to e again, because Frontend.Foreign may change.
+// updatePools stores the new address pools. It rewrites each Service whose external address has entered or left a pool,
+// because only an address outside all pools can belong to another load balancer (Frontend.Foreign).
 func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 	last := j.machines.pools
 	j.machines.pools = next
@@ -252,7 +255,6 @@ func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 		return
 	}
 
-	// last is nil before the first update. PoolByAddr then returns nil.
 	for addr := range j.machines.servicesByExternalAddr {
 		wasInPool := last.PoolByAddr(addr) != nil
 		isInPool := next.PoolByAddr(addr) != nil
@@ -260,6 +262,6 @@ func (j *joiner) updatePools(e *model.Editor, next *model.LoadBalancing) {
 			j.markServicesDirty(addr)
 		}
 	}
-	// With an empty set of changes, commitServices writes only the Services that are marked as dirty.
+	// Write the Services that were just marked as dirty.
 	j.commitServices(e, map[*serviceRecord]struct{}{})
 }

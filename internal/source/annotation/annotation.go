@@ -95,7 +95,7 @@ func Parse(kind string, annotations map[string]string) (values Values, ignored [
 	return values, ignored
 }
 
-// IgnoredFinding returns a finding which says that the annotation key is ignored, and gives reason as the explanation.
+// IgnoredFinding returns a finding with the text "annotation KEY is ignored: REASON".
 func IgnoredFinding(key string, reason model.Finding) model.Finding {
 	reason.Text = "annotation " + key + " is ignored: " + reason.Text
 	return reason.CausedBy(model.KindAnnotation, model.ObjectName{Name: key})
@@ -111,7 +111,7 @@ func mayBeMinatoKey(key string) bool {
 // addAnnotation validates and stores one annotation. It returns a finding if the annotation cannot be used, and the
 // zero Finding otherwise.
 func (v *Values) addAnnotation(kind, key, text string) model.Finding {
-	// This key is valid only as an option of a BackendTLSPolicy.
+	// PinCertificateOption looks like an annotation, but belongs in the spec.options of a BackendTLSPolicy.
 	if key == model.PinCertificateOption || isMisspelled(key, model.PinCertificateOption) {
 		return model.SettingIgnored.Findingf("it is an option, not an annotation").
 			Fixf("put %s into the spec.options of a BackendTLSPolicy", model.PinCertificateOption)

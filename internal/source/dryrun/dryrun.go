@@ -45,7 +45,7 @@ type planner struct {
 // discarded, because the only purpose is to trigger any panic.
 func (p planner) planSnapshot(s *model.Snapshot) model.Planner {
 	changes := model.Diff(p.snapshot, s)
-	if s.Node != p.snapshot.Node { // the plan of every Service depends on the node
+	if s.Node != p.snapshot.Node { // a changed Node affects the rules of every Service
 		changes.Services = model.Diff(nil, s).Services
 	}
 

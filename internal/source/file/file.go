@@ -97,7 +97,7 @@ func (o *Objects) Populate(b *source.Builder) {
 		for i, in := range source.Inputs(source.AllComponents, b.Restrictions, b.LoadBalancing) {
 			var converted []source.Converted
 			for _, e := range o.entries {
-				if e.kind == in.Name { // the converters themselves ignore objects that their queries do not select
+				if e.kind == in.Name { // no need to check in.Query, because the converter does that
 					converted = append(converted, e.convertCached(inputKey{index: i, query: in.Query}, in))
 				}
 			}
@@ -123,7 +123,7 @@ func (e *entry) convertCached(key inputKey, in source.Input) source.Converted {
 
 // Parse adds the documents of one file. name identifies the file in errors, which always have the type *Error.
 func (o *Objects) Parse(name string, data []byte) error {
-	o.entries = slices.Clip(o.entries) // o may be a copy that shares the array with its original
+	o.entries = slices.Clip(o.entries) // do not append to an array that a copy of o also uses
 
 	reader := yamlutil.NewYAMLReader(bufio.NewReader(bytes.NewReader(data)))
 	for n := 1; ; n++ {
@@ -207,7 +207,7 @@ func (o *Objects) addObject(doc []byte, in source.Input) error {
 		object.SetNamespace(metav1.NamespaceDefault)
 	}
 
-	// Check the size. For a custom resource, a conversion does that and also finds unknown fields.
+	// Reject an oversized object. Converting a custom resource checks its size too, and also finds unknown fields.
 	err = source.CheckSize(object)
 	if in.IsCustomResource() {
 		err = in.Convert(object).Err()

@@ -19,8 +19,8 @@ type annotationRule struct {
 	patterns          string // space-separated glob patterns for the name after the slash
 	intent            annotationIntent
 	controllersOnly   bool              // the rule applies only to domains that match controllerDomainPattern
-	isHarmless        func(string) bool // optional; reports whether a value restricts nothing, in addition to isOff
-	valueIsObjectName bool              // the value is an object name, so words such as "none" do not turn it off
+	isHarmless        func(string) bool // optional; reports whether a value restricts nothing
+	valueIsObjectName bool              // so a value such as "none" does not mean "off"
 }
 
 // annotationIntent is the effect that an annotation is meant to have on routing or access control.
@@ -37,9 +37,9 @@ const (
 // annotationRules classifies the annotations that package nginx does not handle. The first matching rule wins. An
 // annotation that matches no rule has intentNone.
 //
-// The rules for all domains list the annotation names of ingress-nginx, because its prefix is configurable, and
-// haproxy-ingress and the ALB controller use the same names. The controllersOnly rules list words that suggest access
-// control, to catch annotations that are not known yet.
+// The annotation names of ingress-nginx are matched under any prefix, because its prefix is configurable, and
+// haproxy-ingress and the ALB controller use the same names. Patterns such as "*auth*" catch unknown annotations that
+// suggest access control, but only under the prefix of an ingress controller.
 var annotationRules = []annotationRule{
 	{patterns: "canary", intent: intentCanary},
 	{patterns: "use-regex path-regex", intent: intentRegex, controllersOnly: true},
@@ -61,7 +61,7 @@ var annotationRules = []annotationRule{
 		patterns: "auth-* enable-global-auth *-source-range satisfy enable-modsecurity enable-owasp-core-rules",
 		intent:   intentRestrictPaths,
 	},
-	// With a redirect, no request is meant to reach the backend.
+	// A redirect keeps all requests from the backend, so ignoring it would expose the backend.
 	{patterns: "permanent-redirect temporal-redirect", intent: intentRestrictPaths, controllersOnly: true},
 	{
 		patterns:        "router.entrypoints frontend-entry-points",
@@ -150,8 +150,8 @@ func isPublicEntryPoint(value string) bool {
 	return true
 }
 
-// applyUnhandledAnnotations applies the inferred intent of every annotation that is not in handled. Annotations that
-// restrict access make the Ingress fail closed. It returns the ingress controller annotations that have no effect.
+// applyUnhandledAnnotations guesses the purpose of each annotation that is not in handled from its name. If one seems
+// to restrict access, the Ingress fails closed. The result lists the ingress controller annotations that are ignored.
 func applyUnhandledAnnotations(ing *model.Ingress, annotations map[string]string, handled map[string]bool) []string {
 	protection := ing.Protection()
 	protection.Annotations = slices.Clone(protection.Annotations)
@@ -165,7 +165,7 @@ func applyUnhandledAnnotations(ing *model.Ingress, annotations map[string]string
 		intent, forController := classifyAnnotation(key, value)
 		switch intent {
 		case intentCanary:
-			// An empty canary receives no traffic.
+			// Make the Ingress a canary without a weight, so that it receives no traffic.
 			ing.Canary = &model.Canary{}
 		case intentRegex:
 			// Treat the paths as regular expressions, but still report the annotation as unsupported.
@@ -196,14 +196,15 @@ var otherControllerPattern = regexp.MustCompile(`traefik|haproxy|konghq|contour|
 const nginxAccessAnnotations = "auth-tls-secret auth-type auth-url enable-modsecurity *-source-range server-snippet " +
 	"configuration-snippet stream-snippet"
 
-// ignoredByNginx returns the annotations that seem to affect routing or access, but that the ingress-nginx which used
-// to serve the class ignored. It marks them as handled, so that they do not make the Ingress fail closed.
+// ignoredByNginx returns the annotations that seem to affect routing or access, but that ingress-nginx ignored when it
+// served the class. It adds them to handled, so that they do not make the Ingress fail closed.
 func ignoredByNginx(annotations map[string]string, handled map[string]bool, class *nginx.GlobalConfig) []string {
 	if class == nil || class.MaybeOtherController {
 		return nil
 	}
 
-	// Unless --annotations-prefix is given or an annotation has the default prefix, any prefix may have been in use.
+	// The annotation prefix of ingress-nginx is known if --annotations-prefix is given, or if the Ingress uses the default
+	// prefix. Otherwise it could have been any prefix.
 	prefixKnown := class.Flags.AnnotationsPrefix != ""
 	for key := range annotations {
 		prefixKnown = prefixKnown || strings.HasPrefix(key, nginx.AnnotationPrefix)
@@ -216,7 +217,7 @@ func ignoredByNginx(annotations map[string]string, handled map[string]bool, clas
 			continue
 		}
 
-		// Keep an annotation that ingress-nginx may have obeyed: one with its prefix that sets a canary or restricts access.
+		// ingress-nginx may have obeyed a canary or access annotation with its own prefix, so do not report that as ignored.
 		domain, name, _ := strings.Cut(key, "/")
 		mayHaveNginxPrefix := domain+"/" == nginx.AnnotationPrefix ||
 			(!prefixKnown && !otherControllerPattern.MatchString(domain))
@@ -242,7 +243,7 @@ func ignoredOnCanary(annotations map[string]string, handled map[string]bool, cla
 		handled[key] = true
 
 		name, hasDefaultPrefix := strings.CutPrefix(key, nginx.AnnotationPrefix)
-		if hasDefaultPrefix && class != nil && class.Flags.AnnotationsPrefix != "" { // undo withDefaultPrefix
+		if hasDefaultPrefix && class != nil && class.Flags.AnnotationsPrefix != "" { // report the user's custom prefix
 			key = class.Flags.AnnotationsPrefix + name
 		}
 		ignored = append(ignored, key)

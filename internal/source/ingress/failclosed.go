@@ -23,7 +23,7 @@ func MayRestrictHosts(ing *networkingv1.Ingress) bool {
 // hasIntent reports whether the name of any annotation suggests the given intent. It ignores the values.
 func hasIntent(ing *networkingv1.Ingress, want annotationIntent) bool {
 	for key := range ing.Annotations {
-		// Classify with a dummy value, which does not turn the annotation off.
+		// Pass a dummy value, because an empty one would mean that the annotation is turned off.
 		if intent, _ := classifyAnnotation(key, "unreadable"); intent == want {
 			return true
 		}
@@ -51,7 +51,7 @@ func FailClosedPaths(ing *model.Ingress) *model.Ingress {
 	out.Findings = nil
 	out.Raw = nil
 
-	// Keep the rewrite, because it turns the paths into regular expressions.
+	// Keep the rewrite target, because it makes the paths match as regular expressions.
 	out.SetPolicy(model.RoutePolicy{Rewrite: ing.Policy().Rewrite})
 
 	protection := out.EditProtection()
@@ -59,7 +59,7 @@ func FailClosedPaths(ing *model.Ingress) *model.Ingress {
 	protection.CoversHosts = protection.CoversHosts || ing.Policy().TLS.HasClientAuth()
 
 	if ing.Canary != nil {
-		out.Canary = &model.Canary{} // an empty canary receives no traffic
+		out.Canary = &model.Canary{} // a canary without a weight receives no traffic
 	}
 	return &out
 }
@@ -73,7 +73,7 @@ func FailClosedHosts(ing *model.Ingress) *model.Ingress {
 	out.UseRegex = false
 	out.Passthrough = false
 
-	// Replace the paths of each host with "/". An alias needs no paths of its own.
+	// Match every path of each host. An alias uses the paths of the host that it stands for.
 	out.Rules = nil
 	for _, rule := range ing.Rules {
 		rule.Paths = nil

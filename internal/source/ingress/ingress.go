@@ -32,7 +32,7 @@ const ControllerName = "minato.io/ingress"
 const ClassAnnotation = "kubernetes.io/ingress.class"
 
 // Convert converts an Ingress to the model. It never fails: unusable parts are left out and reported as Findings.
-// Served and the certificates depend on other objects, so they stay empty.
+// Fields that depend on other objects, such as Served and the certificates, stay empty.
 func Convert(api *networkingv1.Ingress) *model.Ingress {
 	out := &model.Ingress{
 		Name:    model.NameOf(api),
@@ -69,7 +69,7 @@ func Convert(api *networkingv1.Ingress) *model.Ingress {
 	_, ignored := annotation.Parse("Ingress", api.Annotations)
 	warnings.Add(ignored...)
 
-	// Raw keeps the state before the annotations are applied, for ReparseAnnotations.
+	// Save the Ingress as it is without annotations, so that ReparseAnnotations can apply them again.
 	out.Raw = &model.RawIngress{
 		Annotations: maps.Clone(api.Annotations),
 		Rules:       out.Rules,
@@ -174,8 +174,8 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	ing.Server.Snippet = settings.ServerSnippet
 	ing.Overrides = parseOverrides(annotations)
 
-	// Classify the annotations that package nginx did not handle. ignoredOnCanary and ignoredByNginx add to handled, so
-	// the order of these calls matters.
+	// Classify the annotations that package nginx did not handle. The order matters: each step adds the annotations that
+	// it recognizes to handled, and the later steps skip those.
 	handled := settings.Handled
 	handled[globalAuthAnnotation] = ing.Overrides.NoGlobalAuth
 	if settings.Canary != nil {
@@ -192,9 +192,8 @@ func applyAnnotations(ing *model.Ingress, class *nginx.GlobalConfig, warnings *m
 	ing.Findings = warnings.All()
 }
 
-// reportIgnoredAnnotations warns about the ignored annotations. It separates those that minato does not support from
-// those that have no effect in ingress-nginx either. The keys in ignoredInNginxToo are already known to be of the
-// second kind.
+// reportIgnoredAnnotations adds two warnings: one for annotations that only minato ignores, and one for annotations
+// that ingress-nginx ignores too. It sorts the keys in ignored into these two groups.
 func reportIgnoredAnnotations(annotations map[string]string, ignored, ignoredInNginxToo []string,
 	warnings *model.Warnings) {
 	var unsupported []string
@@ -252,7 +251,6 @@ func SummarizeNames(names []string) string {
 // addAliases adds a rule for each server alias. With wwwRedirect, it also adds a rule that redirects "www.HOST" to each
 // host, or the reverse if the host begins with "www.". The new names share the TLS entries of their host.
 func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
-	// Drop the aliases that already have a rule.
 	aliases = slices.DeleteFunc(aliases, func(alias string) bool {
 		return slices.ContainsFunc(ing.Rules, func(rule model.IngressRule) bool { return rule.Host == alias })
 	})
@@ -264,7 +262,7 @@ func addAliases(ing *model.Ingress, aliases []string, wwwRedirect bool) {
 			for _, alias := range aliases {
 				added = append(added, model.IngressRule{Host: alias, Alias: true})
 			}
-			aliases = nil // add them only once, even if the host has several rules
+			aliases = nil // add the aliases only once, even if the host has several rules
 		}
 
 		if wwwRedirect && rule.Host != "" && !strings.HasPrefix(rule.Host, "*") {

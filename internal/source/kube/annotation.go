@@ -8,9 +8,9 @@ import (
 	"minato/internal/source"
 )
 
-// NewAnnotationLookup returns a function that looks up the annotation key of an object, because snapshots contain no
-// annotations. The function lists each kind only once, in namespace or, if that is empty, in all namespaces. It returns
-// "" for an object that cannot be read.
+// NewAnnotationLookup returns a function that fetches the value of the annotation key for any object, or "" if the
+// object cannot be read. It is needed because snapshots contain no annotations. The function lists each kind only once.
+// An empty namespace means all namespaces.
 func NewAnnotationLookup(ctx context.Context, client API, namespace, key string) func(model.ObjectRef) string {
 	var kinds []source.Kind
 	for _, in := range source.DefaultInputs() {
@@ -45,7 +45,7 @@ func NewAnnotationLookup(ctx context.Context, client API, namespace, key string)
 		}
 
 		if err := listOnce(kinds[i], namespace); err != nil {
-			// Try only the object's own namespace. If that fails too, the annotation counts as unset.
+			// The account may be limited to the object's own namespace. If that list fails too, treat the annotation as unset.
 			_ = listOnce(kinds[i], ref.Namespace)
 		}
 		return values[ref]

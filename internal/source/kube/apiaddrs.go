@@ -98,9 +98,9 @@ func (a *APIAddrResolver) Run(ctx context.Context, opts WatchOptions) error {
 	return Run(ctx, a.Client, a.Builder, opts)
 }
 
-// resolveAtStartup retries the first refresh until the API answers it or denies access, or has failed several times. An
-// unreachable API does not count as a failure, because the watch could not start either. It returns an error only if
-// ctx is canceled.
+// resolveAtStartup calls refreshAddrs until it succeeds, is denied access, or has failed five times. While the API is
+// unreachable, it retries without limit, because the watches could not start either. It returns an error only if ctx is
+// canceled.
 func (a *APIAddrResolver) resolveAtStartup(ctx context.Context) error {
 	const maxFailures = 5
 
@@ -158,7 +158,6 @@ func (a *APIAddrResolver) refreshAddrs(ctx context.Context, lookupTimeout time.D
 		host, _, _ := net.SplitHostPort(hostPort)
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if err != nil {
-			// Keep the addresses from the previous lookup.
 			addrs = a.addrsByHost[host]
 			a.lastRefreshFailed = true
 			a.Log.Warn("cannot resolve a name of the API; make sure that no pool has its address", "error", err)

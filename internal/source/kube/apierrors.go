@@ -102,7 +102,7 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	switch {
 	case response.StatusCode != http.StatusForbidden:
 		delete(e.forbiddenRequests, verb+urlPath)
-		// A streamed list also clears the error of the plain list, because the reflector will not send that again.
+		// After a successful streamed list, the reflector does not retry the ordinary list, so clear that error too.
 		if request.URL.Query().Get("sendInitialEvents") == "true" {
 			delete(e.forbiddenRequests, "list "+urlPath)
 		}
@@ -114,8 +114,8 @@ func (e *APIErrors) recordResponse(request *http.Request, response *http.Respons
 	}
 }
 
-// isCollectionPath reports whether an API path refers to a collection rather than to a single object. An object name
-// adds one path segment and a namespace adds two, so it is enough to check whether the count is odd or even.
+// isCollectionPath reports whether an API path refers to a list of objects rather than to a single one. It checks
+// whether the number of path segments is odd or even: "/NAME" adds one segment, while "/namespaces/NS" adds two.
 func isCollectionPath(urlPath string) bool {
 	if _, suffix, ok := strings.Cut(urlPath, "/apis/"); ok {
 		return strings.Count(suffix, "/")%2 == 0 // such as GROUP/v1/ingresses
@@ -142,10 +142,11 @@ func (t recordingTransport) WrappedRoundTripper() http.RoundTripper { return t.n
 // optionalRequestKey is the context key that MarkOptional sets.
 type optionalRequestKey struct{}
 
-// MarkOptional returns a context for requests that an agent can do without. If such a request is forbidden, the
-// transport neither logs nor records that. The caller should report it, and only once.
+// MarkOptional returns a context for requests that an agent can do without. If RBAC forbids such a request, the client
+// neither logs the error nor adds it to APIErrors. The caller should report it once itself.
 func MarkOptional(ctx context.Context) context.Context {
 	return context.WithValue(ctx, optionalRequestKey{}, true)
 }
 
+// isOptionalRequest reports whether ctx comes from MarkOptional.
 func isOptionalRequest(ctx context.Context) bool { return ctx.Value(optionalRequestKey{}) != nil }

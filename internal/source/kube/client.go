@@ -33,8 +33,8 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: deadConnTimeout / 3, Int
 type APIServers struct {
 	// OnConnect is called with each address before a connection to it is opened. It may be nil.
 	OnConnect func(netip.AddrPort)
-	// ExtraServers is called before each connection. It returns additional server addresses, and host names that lead to a
-	// server. It may be nil.
+	// ExtraServers is called before each connection. It returns more addresses of API servers, and DNS names of the API,
+	// which are tried last. It may be nil.
 	ExtraServers func() (servers, names []string)
 	// Log receives a message when the API cannot be used. It may be nil.
 	Log *slog.Logger
@@ -53,8 +53,9 @@ func (s *APIServers) SetKnown(servers []string) {
 	s.knownServers = slices.Clone(servers)
 }
 
-// dialCandidates returns the known servers in random order, so that the agents of a cluster spread across them. It
-// returns host names separately, to be tried last: a name may lead to a load balancer that needs the agents to work.
+// dialCandidates returns the known API servers in random order, to spread the agents across them. DNS names are
+// returned separately and should be tried last, because a name may point to a load balancer that the agents themselves
+// provide.
 func (s *APIServers) dialCandidates() (servers, names []string) {
 	if s.ExtraServers != nil {
 		servers, names = s.ExtraServers()

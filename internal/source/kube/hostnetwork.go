@@ -13,9 +13,9 @@ import (
 // controlled by an administrator.
 const InstallNamespace = "minato-system"
 
-// HasHostNetworkPod reports whether a namespace contains a hostNetwork pod, which proves that admission allows such
-// pods. A DaemonSet proves nothing: Pod Security only warns about its template, and its status also counts the pods of
-// earlier templates.
+// HasHostNetworkPod reports whether a namespace contains a hostNetwork pod, which proves that admission control allows
+// such pods there. Checking a DaemonSet would not be enough: Pod Security accepts its template with only a warning, and
+// its status may count older pods.
 func HasHostNetworkPod(ctx context.Context, client kubernetes.Interface, namespace string) (bool, error) {
 	opts := metav1.ListOptions{FieldSelector: "spec.hostNetwork=true", Limit: 1}
 	list, err := client.CoreV1().Pods(namespace).List(ctx, opts)

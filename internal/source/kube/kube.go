@@ -70,13 +70,13 @@ func newClient(
 
 // WatchOptions selects the objects that Run watches in addition to Services and EndpointSlices.
 type WatchOptions struct {
-	DNS           bool // the CoreDNS ConfigMaps
-	LoadBalancing bool // address pools, BGP peers, and the pods of other load balancers
-	Ingresses     bool // Ingresses, IngressClasses and TLS certificates
-	Gateways      bool // the Gateway API kinds that are installed; requires Ingresses
+	DNS           bool // watch the CoreDNS ConfigMaps
+	LoadBalancing bool // watch address pools, BGP peers, and the pods of other load balancers
+	Ingresses     bool // watch Ingresses, IngressClasses and TLS certificates
+	Gateways      bool // watch the Gateway API kinds that are installed; requires Ingresses
 
 	LocalNode string // watch only this Node; if empty, all Nodes are watched
-	SkipNodes bool   // watch no Nodes, which most ordinary pods do not need
+	SkipNodes bool   // watch no Nodes, for processes that do not need them
 	// AllNodesNeeded is closed to switch from watching LocalNode to watching all Nodes. It may be nil.
 	AllNodesNeeded <-chan struct{}
 }

@@ -40,14 +40,15 @@ func UserConfig(kubeconfig, context string) (*rest.Config, error) {
 
 	cfg.QPS = -1 // no rate limit: a command sends few requests, and the user is waiting for them
 
-	// API warnings would only concern minato's own requests, such as a dry run that violates Pod Security.
+	// Hide API warnings. They concern minato's own requests, such as a dry run that violates Pod Security.
 	cfg.WarningHandler = rest.NoWarnings{}
 	return cfg, nil
 }
 
 // UserNamespace returns the namespace that kubectl uses for a context when --namespace is not given.
 func UserNamespace(kubeconfig, context string) string {
-	namespace, _, _ := loadKubeconfig(kubeconfig, context).Namespace() // UserConfig reports the error
+	// the error is reported later, when the client is created
+	namespace, _, _ := loadKubeconfig(kubeconfig, context).Namespace()
 	return cmp.Or(namespace, metav1.NamespaceDefault)
 }
 
@@ -70,7 +71,7 @@ func ContextNamespace(kubeconfig, context string) string {
 
 // ContextName returns context if it is not empty, and otherwise the current context of the kubeconfig.
 func ContextName(kubeconfig, context string) string {
-	config, _ := loadKubeconfig(kubeconfig, context).RawConfig() // UserConfig reports the error
+	config, _ := loadKubeconfig(kubeconfig, context).RawConfig() // the error is reported later, when the client is created
 	return cmp.Or(context, config.CurrentContext)
 }
 
@@ -93,7 +94,7 @@ func CorefileDomain(corefile string, files map[string]string) string {
 		return defaultDomain
 	}
 
-	// If the default is one of several domains, it is most likely the one that the kubelets use.
+	// If the Corefile lists several domains, prefer cluster.local, which the kubelets most likely use.
 	domains := clusterDomains(tree)
 	if len(domains) == 0 || slices.Contains(domains, defaultDomain) {
 		return defaultDomain
@@ -103,7 +104,7 @@ func CorefileDomain(corefile string, files map[string]string) string {
 
 const defaultDomain = "cluster.local"
 
-// clusterDomains returns the forward zones of all kubernetes directives in a Corefile.
+// clusterDomains returns the zones of all kubernetes directives in a Corefile, except reverse DNS zones.
 func clusterDomains(tree *caddytree.Tree) []string {
 	var domains []string
 	for _, server := range tree.Servers {

@@ -44,7 +44,7 @@ func KubeProxyConfig(ctx context.Context, client kubernetes.Interface) (string, 
 		files, err := readSystemConfigMap(MarkOptional(ctx), client, name)
 		switch {
 		case apierrors.IsNotFound(err) && i == 0:
-			// If the first ConfigMap does not exist, the second one is not searched.
+			// Without the ConfigMap "kube-proxy", assume that kube-proxy is not configured.
 			return "", nil
 		case apierrors.IsForbidden(err):
 			return "", fmt.Errorf("%w: the account may not get ConfigMap kube-system/%s", ErrKubeProxyConfigUnreadable, name)

@@ -35,8 +35,8 @@ func newListWatch(client kubernetes.Interface, l lister) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(listWatch, client)
 }
 
-// forbiddenRetries is how often a forbidden list is retried before the error is accepted. An API server that has just
-// started can briefly reject all requests, and that must not withdraw or expose any route.
+// forbiddenRetries is how many times a forbidden list is retried before it is treated as empty. An API server that has
+// just started can briefly reject all requests, and an empty list could remove routes or their protection.
 const forbiddenRetries = 3
 
 // listerFor returns the lister for the Input of a store. It handles a missing CRD, and handles a missing permission as
@@ -54,7 +54,6 @@ func (w *watcher) listerFor(store *reflectorStore) lister {
 		}
 	}
 
-	// Most cases below treat a forbidden list as empty. They differ in whether they report it.
 	lenient := &lenientLister{
 		lister:              base,
 		resourceDescription: in.Resource,
@@ -102,12 +101,12 @@ type lenientLister struct {
 	lister
 	resourceDescription string // describes the objects in log messages
 	recheckInterval     time.Duration
-	reportForbidden     func(forbidden bool) // called on each change, before the list is delivered; may be nil
-	isKindMissing       func() bool          // reports that the kind is not installed, so it has no objects; may be nil
-	retriesLeft         int                  // see forbiddenRetries
+	reportForbidden     func(forbidden bool) // optional; called when the permission is lost or granted
+	isKindMissing       func() bool          // optional; reports whether the kind's CRD is not installed
+	retriesLeft         int
 
 	everAllowed       bool // a list or watch has succeeded at least once
-	lastListForbidden bool // the last list was forbidden, and was replaced by an empty one
+	lastListForbidden bool // List last returned an empty list in place of a Forbidden error
 	reportedForbidden bool // the last value passed to reportForbidden
 }
 
@@ -137,14 +136,13 @@ func (l *lenientLister) List(ctx context.Context, opts metav1.ListOptions) (runt
 	return &unstructured.UnstructuredList{}, nil
 }
 
-// markAllowed records that a request has succeeded.
 func (l *lenientLister) markAllowed() {
 	l.everAllowed = true
 	l.lastListForbidden = false
 	l.reportIfChanged(false)
 }
 
-// reportIfChanged reports that the permission is missing or has been granted, unless that was already reported.
+// reportIfChanged logs a missing permission and calls reportForbidden, unless forbidden is the same as last time.
 func (l *lenientLister) reportIfChanged(forbidden bool) {
 	if forbidden == l.reportedForbidden {
 		return
@@ -162,7 +160,7 @@ func (l *lenientLister) reportIfChanged(forbidden bool) {
 
 // Watch starts a watch. If the last list was forbidden, it waits instead, and then makes the reflector list again.
 func (l *lenientLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
-	// A watch with SendInitialEvents is itself a new list, so it does not wait.
+	// While lists are forbidden, wait and then list again. A watch with SendInitialEvents is itself a list.
 	if l.lastListForbidden && opts.SendInitialEvents == nil {
 		_ = wake.Sleep(ctx, 6*l.recheckInterval) // if ctx is canceled, the reflector stops anyway
 		// An Expired error makes the reflector list again.

@@ -27,7 +27,7 @@ type loggingTransport struct {
 
 	mu              sync.Mutex
 	loggedAt        map[string]time.Time // when each message was last logged; reset on recovery
-	recoveryLimiter *rate.Limiter        // limits recovery messages, because an API may fail every other request
+	recoveryLimiter *rate.Limiter        // limits "answers again" messages from a flapping API
 }
 
 func newLoggingTransport(next http.RoundTripper, log *slog.Logger, address func() string) *loggingTransport {
@@ -65,8 +65,8 @@ func (t *loggingTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 	return resp, err
 }
 
-// logUntilAnswered logs periodically that a request is still waiting, until answered is closed. There may be no other
-// request that would reveal the problem.
+// logUntilAnswered periodically logs that a request has no response yet, until answered is closed. Otherwise a hanging
+// API server could go unnoticed.
 func (t *loggingTransport) logUntilAnswered(answered <-chan struct{}) {
 	for waited := slowResponseDelay; ; waited += logRepeatInterval {
 		t.logProblem("the API does not answer", fmt.Errorf("no response after %s", waited))
@@ -101,7 +101,8 @@ func (t *loggingTransport) logRecovery() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	// Forget all logged problems except forbiddenMessage, which the success of another request does not resolve.
+	// Only problems other than forbiddenMessage count as resolved. A forbidden request stays forbidden when a different
+	// request succeeds.
 	for message := range t.loggedAt {
 		if message != forbiddenMessage && t.recoveryLimiter.Allow() {
 			t.loggedAt = map[string]time.Time{forbiddenMessage: t.loggedAt[forbiddenMessage]}

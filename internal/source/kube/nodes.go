@@ -11,8 +11,8 @@ import (
 	"minato/internal/source"
 )
 
-// watchLocalNode watches only the named Node until ctx is canceled, because the status updates of all kubelets would be
-// most of an idle proxy's API traffic. It switches to watching all Nodes when waitUntilAllNodesNeeded returns.
+// watchLocalNode watches only the named Node, until ctx is canceled. Watching all Nodes is expensive: their status
+// updates would be most of an idle proxy's API traffic. It switches to all Nodes once waitUntilAllNodesNeeded returns.
 func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name string, allNodesNeeded <-chan struct{}) {
 	localCtx, stopLocalWatch := context.WithCancel(ctx)
 	go func() {
@@ -26,9 +26,9 @@ func (w *watcher) watchLocalNode(ctx context.Context, b *source.Builder, name st
 	}
 }
 
-// waitUntilAllNodesNeeded returns when allNodesNeeded is closed, ctx is canceled, or a Service requests a port that the
-// cluster reserves on every node. In that last case, only the full list of Nodes shows whether the Service's address
-// belongs to a node.
+// waitUntilAllNodesNeeded returns when allNodesNeeded is closed or ctx is canceled. It also returns when a Service
+// requests a reserved port, such as the kubelet's. That port is reserved only on node addresses, so the addresses of
+// all nodes must be known.
 func waitUntilAllNodesNeeded(ctx context.Context, b *source.Builder, allNodesNeeded <-chan struct{}) {
 	changed, cancel := b.Subscribe()
 	defer cancel()

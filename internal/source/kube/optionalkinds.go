@@ -20,7 +20,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// defaultRecheckInterval is how often a missing kind is polled for if RBAC forbids watching its CRD.
+// defaultRecheckInterval is how often to check whether a CRD has been installed, if RBAC forbids watching the CRD.
 const defaultRecheckInterval = 10 * time.Second
 
 // crdForbiddenTTL is how long to wait before retrying a forbidden CRD watch. It is retried at all because an API server
@@ -58,11 +58,11 @@ func (l *customResourceLister) List(ctx context.Context, opts metav1.ListOptions
 	return list, err
 }
 
-// Watch waits until the API serves the kind, and then starts a watch. No objects are missed after an empty list,
-// because a watch without a resource version begins with all existing objects.
+// Watch waits until the kind's CRD is installed, and then starts a watch. It misses no objects that were created
+// meanwhile, because a watch without a resource version first sends all existing objects.
 func (l *customResourceLister) Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
 	opts = withSelectors(opts, l.query)
-	// A streamed list must not wait for the CRD. If it fails, the reflector falls back to List.
+	// Do not wait for the CRD during a streamed list. Its failure makes the reflector call List, which handles that case.
 	isStreamedList := opts.SendInitialEvents != nil
 	startWatch := func(r dynamic.ResourceInterface) (watch.Interface, error) { return r.Watch(ctx, opts) }
 
@@ -112,7 +112,6 @@ func (l *customResourceLister) waitForCRD(ctx context.Context) bool {
 	opts := withSelectors(metav1.ListOptions{}, source.Query{Name: name})
 	w, err := l.client.Resource(crdResource).Watch(ctx, opts)
 	if apierrors.IsForbidden(err) {
-		// Log this only the first time.
 		if l.crdForbiddenAt.IsZero() {
 			klog.InfoS("the account may not watch a missing CustomResourceDefinition, so the agent polls for it",
 				"name", name, "every", l.recheckInterval)

@@ -12,8 +12,8 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// AllowedKinds returns WatchOptions that select only what client is allowed to list, based on one test request for each
-// option. If Run were to watch anything else, it would never complete its first snapshot.
+// AllowedKinds returns WatchOptions that enable only the kinds that RBAC lets client list. It sends one test request
+// for each option. With a forbidden kind enabled, Run would wait forever for its initial list.
 func AllowedKinds(ctx context.Context, client kubernetes.Interface, poolNamespace string) (WatchOptions, error) {
 	var firstErr error
 	// canList sends one test request. An error other than Forbidden is stored in firstErr, and skips the remaining tests.

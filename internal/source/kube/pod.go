@@ -69,7 +69,6 @@ func addContainerFailures(out *model.Pod, pod *corev1.Pod) {
 			out.CrashedContainer = status.Name
 		}
 
-		// Record a probe only for a pod that is not ready, and only the first one.
 		container, probe := probeBlockingReadiness(pod, status)
 		if probe == nil || out.NotReadyReason == "" || out.FailingProbe.Port != 0 {
 			continue

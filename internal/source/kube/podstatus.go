@@ -18,7 +18,7 @@ import (
 type NotReadyCause struct {
 	Message  string
 	Reason   string // one word, as `kubectl get pods` shows it; may be empty
-	Stuck    bool   // the pod is scheduled, and is not merely slow to start
+	Stuck    bool   // the pod is scheduled, but has failed or exited rather than starting slowly
 	ExitCode int32  // from the container's last run
 }
 
@@ -91,7 +91,8 @@ func detailSuffix(message string) string {
 	return model.PrefixIfNotEmpty(": ", FirstLine(strings.TrimSpace(message)))
 }
 
-// diagnoseContainer says why one container is not ready. The message is meant to follow the name of the container.
+// diagnoseContainer says why one container is not ready. The message has no subject, as in "is not ready", because the
+// caller prepends the container's name.
 func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyCause {
 	waiting := status.State.Waiting
 	terminated := status.State.Terminated
@@ -136,8 +137,8 @@ func diagnoseContainer(pod *corev1.Pod, status corev1.ContainerStatus) NotReadyC
 	return NotReadyCause{Message: prefix + " probe (" + description + ")"}
 }
 
-// probeBlockingReadiness returns a running container, and the probe that keeps it from becoming ready. The probe is nil if there
-// is none.
+// probeBlockingReadiness returns a running container, and the probe that keeps it from becoming ready. The probe is nil
+// if there is none.
 func probeBlockingReadiness(pod *corev1.Pod, status corev1.ContainerStatus) (*corev1.Container, *corev1.Probe) {
 	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == status.Name })
 	if i < 0 || status.Ready || status.State.Waiting != nil || status.State.Terminated != nil {

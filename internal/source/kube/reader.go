@@ -53,9 +53,9 @@ func (r *Reader) TryVersions(kind source.Kind, read func(source.Kind) error) err
 	return err
 }
 
-// versionsToTry returns the versions in which kind should be requested, or none if it need not be requested. For the
-// many Gateway API kinds, it asks discovery first. A direct request would not do, because an unauthorized account gets
-// Forbidden even for a kind that is not installed.
+// versionsToTry returns the API versions in which to request kind, or nil if no request is needed. For Gateway API
+// kinds, it first asks the discovery API whether they are installed. Listing them would not tell, because an account
+// without permission gets Forbidden even for a kind that does not exist.
 func (r *Reader) versionsToTry(kind source.Kind) ([]string, error) {
 	if !kind.IsCustomResource() {
 		return kind.Versions, nil

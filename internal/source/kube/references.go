@@ -14,8 +14,8 @@ type objectWatch struct {
 	stop     context.CancelFunc
 }
 
-// watchReferenced watches each object of an Input by name, for as long as a snapshot refers to it. No other object of
-// the kind is requested. It runs until ctx is canceled.
+// watchReferenced starts a separate watch for each object that the snapshots refer to, such as a password Secret, and
+// stops it when the last reference is gone. It runs until ctx is canceled.
 func (w *watcher) watchReferenced(ctx context.Context, b *source.Builder, in source.Input) {
 	changed, cancel := b.Subscribe()
 	defer cancel()

@@ -64,8 +64,8 @@ func (r *restoreAwareLister) wasInterrupted() bool {
 	return !r.watchEndsAt.IsZero() && time.Since(r.watchEndsAt).Abs() > watchEndTolerance
 }
 
-// prepareList resets the lister's state, and returns the options for a list. After a restore, it clears the resource
-// version, so that the list is a consistent read.
+// prepareList resets the outage tracking, and returns the options for a list. If etcd has been restored, it clears the
+// resource version in opts, so that the list returns the current state.
 func (r *restoreAwareLister) prepareList(ctx context.Context, opts metav1.ListOptions) metav1.ListOptions {
 	r.watchEndsAt = time.Time{}
 	r.sawOutage = false
@@ -88,14 +88,15 @@ func (r *restoreAwareLister) checkResumable(ctx context.Context, version string)
 		return apierrors.NewTooManyRequestsError(err.Error())
 	case err != nil:
 		return err
-	case lost || r.sawOutage: // after an outage, a restored etcd may have passed version again, hiding the restore
+	case lost || r.sawOutage:
+		// List again after any outage. A restored etcd may have caught up with version, which would hide the restore.
 		return apierrors.NewResourceExpired("the API may have other content now")
 	}
 	return nil
 }
 
-// isServerBehindVersion reports whether the API server is now behind a resource version that it returned earlier. It uses a
-// consistent read, so that the cache of a lagging server is not mistaken for a restore.
+// isServerBehindVersion reports whether the API server is now behind a resource version that it returned earlier. It
+// uses a consistent read, so that the cache of a lagging server is not mistaken for a restore.
 func (r *restoreAwareLister) isServerBehindVersion(ctx context.Context, version string) (bool, error) {
 	page, err := r.lister.List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil {
@@ -107,7 +108,7 @@ func (r *restoreAwareLister) isServerBehindVersion(ctx context.Context, version 
 	if order < 0 {
 		klog.InfoS("the API has gone back, as after a restore of etcd; listing again", "from", version, "to", current)
 	}
-	// Versions that cannot be compared count as lost too.
+	// If the versions cannot be compared, assume a restore.
 	return order < 0 || err != nil, nil
 }
 

@@ -24,7 +24,7 @@ type reflectorStore struct {
 	input       source.Input
 	watchedName model.ObjectName // the watched object, if the Input's objects are requested by name
 	goType      reflect.Type
-	isThrottled bool        // see editQueue.push
+	isThrottled bool        // edits are applied in rate-limited batches
 	hasListed   atomic.Bool // a list has been received at least once
 }
 
@@ -69,7 +69,7 @@ func (s *reflectorStore) Delete(obj any) error {
 	if reflect.TypeOf(obj) != s.goType {
 		return fmt.Errorf("the API gave a %T", obj)
 	}
-	if s.input.DiffRefs != nil { // an object that is requested by name is replaced by a placeholder
+	if s.input.DiffRefs != nil { // for a referenced object, an empty list stores a "missing" placeholder
 		return s.Replace(nil, "")
 	}
 
@@ -102,8 +102,8 @@ func (s *reflectorStore) Transformer() cache.TransformFunc {
 	return func(obj any) (any, error) { return s.convertObject(obj) }
 }
 
-// storePlaceholder implements source.ForbiddenFailClosed. It queues a placeholder for the forbidden objects, unless
-// they have been listed before.
+// storePlaceholder queues a placeholder for objects that RBAC forbids reading (see source.ForbiddenFailClosed). It does
+// nothing if the objects were read before, so those stay in use.
 func (s *reflectorStore) storePlaceholder(readErr error) {
 	if !s.hasListed.Load() {
 		s.queue.push(unthrottled, func(b *source.Batch) { s.input.StoreResponse(b, s.watchedName, nil, readErr) })
@@ -120,8 +120,9 @@ func (s *reflectorStore) reportForbidden(forbidden bool) {
 // In a large cluster, endpoints may change constantly, and a batch of many changes costs little more than a single
 // change. Edits to endpoints are therefore throttled: after an initial burst, they are applied twice a second.
 //
-// Waking up for each event would cost as much again as applying the batches. The watch is therefore blocked until
-// shortly before the next batch, unless the events are too many to read in that time.
+// Waking the watch's goroutine for every event would double the CPU cost. The queue therefore blocks the watch until
+// shortly before the next batch, when it reads all pending events at once. After a large batch the watch is not
+// blocked, because it could not read that many events in time.
 type editQueue struct {
 	wakeUnthrottled, wakeThrottled wake.Signal
 	throttleGate                   chan struct{} // a semaphore; while it is held, pushing a throttled edit blocks
@@ -134,9 +135,10 @@ const (
 	// throttledBatchRate and throttledBatchBurst limit the batches of throttled edits. The rate is per second.
 	throttledBatchRate  = 2
 	throttledBatchBurst = 1000
-	// pendingEventsReadTime is how long before the next batch a blocked watch is allowed to read its pending events.
+	// pendingEventsReadTime is how long before the next batch the EndpointSlice watch is unblocked to read its events.
 	pendingEventsReadTime = 20 * time.Millisecond
-	// minLargeBatch is the batch size at which the watch is no longer blocked. Smaller batches fit easily into pendingEventsReadTime.
+	// minLargeBatch is the number of edits that is too many to read in pendingEventsReadTime. After a batch of this size,
+	// the watch is not blocked.
 	minLargeBatch = 200
 )
 
@@ -185,12 +187,12 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 			return
 		case <-q.wakeUnthrottled:
 		case <-q.wakeThrottled:
-			// Wait until the rate limit allows the next batch. After a large batch, let the watch keep reading meanwhile.
+			// Wait until the rate limit allows the next batch. Block the watch meanwhile, unless the last batch was large.
 			reservation := limiter.Reserve()
 			blockWatch := lastBatchSize < minLargeBatch
 			completed := q.waitForBatch(ctx, reservation.Delay(), blockWatch)
 			if !completed {
-				reservation.Cancel() // otherwise unused reservations would add up to a delay of minutes
+				reservation.Cancel() // return the token, or unused ones would add up to minutes of delay
 			}
 		}
 
@@ -204,9 +206,8 @@ func (q *editQueue) applyEdits(ctx context.Context, b *source.Builder) {
 	}
 }
 
-// waitForBatch waits for delay, so that throttled edits can accumulate. If blockWatch is true, pushing a throttled edit
-// blocks until the last pendingEventsReadTime of the delay. It returns false if an unthrottled edit or the cancellation of ctx
-// ends the wait early.
+// waitForBatch waits for delay, so that throttled edits can accumulate. If blockWatch is true, it blocks their senders
+// until shortly before the delay ends. It returns false early if an unthrottled edit arrives or ctx is canceled.
 func (q *editQueue) waitForBatch(ctx context.Context, delay time.Duration, blockWatch bool) (completed bool) {
 	if blockWatch && delay > pendingEventsReadTime {
 		q.throttleGate <- struct{}{}

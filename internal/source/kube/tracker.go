@@ -73,7 +73,7 @@ func TrackPolicies(notify func()) *Tracker[Policy] {
 // TrackPods is like TrackPolicies, but tracks pods.
 func TrackPods(notify func()) *Tracker[PolicySubject] {
 	return newTracker(source.PodKind, notify, func(obj source.Object) *PolicySubject {
-		// The sandbox of a static pod has the UID in the mirror annotation, not that of the API object.
+		// For a static pod, the container runtime knows the UID in the mirror annotation, not the UID of the API object.
 		uid := cmp.Or(obj.GetAnnotations()[corev1.MirrorPodAnnotationKey], string(obj.GetUID()))
 		pod := ConvertPod(obj.(*corev1.Pod))
 		return &PolicySubject{UID: uid, Labels: obj.GetLabels(), Ports: pod.Ports}

@@ -22,7 +22,7 @@ type Configuration struct {
 	objects       []model.ConfigObject
 	resolvedPools []model.Pool // in allocation order
 	notes         []model.ConfigNote
-	poolErrors    string // errors in pools and L2Advertisements; BGP errors are left out, as they do not affect addresses
+	poolErrors    string // errors in IPAddressPools and L2Advertisements, but not in BGP objects
 
 	configMapNoteCount int // notes about the ConfigMap so far; limited, because each note becomes an Event
 
@@ -32,7 +32,7 @@ type Configuration struct {
 	hasPoolsElsewhere     bool                 // other namespaces contain IPAddressPools
 }
 
-// maxIgnoredObjects bounds the work and the Events for the objects of one kind in other namespaces.
+// maxIgnoredObjects limits how many objects of one kind are reported for being in the wrong namespace.
 const maxIgnoredObjects = 100
 
 // convertedObject is a custom resource after its conversion.
@@ -41,11 +41,13 @@ type convertedObject interface {
 	refAndError() (model.ConfigObject, error)
 }
 
-// lastValidVersions holds the newest valid version of each object, so that an invalid edit does not break a working setup.
+// lastValidVersions holds the newest valid version of each object, so that an invalid edit does not break a working
+// setup.
 type lastValidVersions[T convertedObject] map[model.ObjectName]T
 
-// update records the current objects, and returns the last valid version of each, sorted by name. It also lists the
-// objects in c.objects, and adds a note for each invalid one. Objects in other namespaces are only listed in c.ignored.
+// update returns the last valid version of each object in current, sorted by name. As a side effect, it appends the
+// objects to c.objects, and adds a note to c for each invalid one. Objects in the wrong namespace are only appended to
+// c.otherNamespaceObjects.
 func (lv lastValidVersions[T]) update(c *Configuration, current map[model.ObjectName]T) (valid []T) {
 	maps.DeleteFunc(lv, func(name model.ObjectName, _ T) bool {
 		_, exists := current[name]
@@ -76,7 +78,8 @@ func (lv lastValidVersions[T]) update(c *Configuration, current map[model.Object
 	return valid
 }
 
-// addNotef adds a note about an object. Notes about the ConfigMap are limited in number, and use its key names.
+// addNotef adds a warning about an object. For MetalLB's ConfigMap, it limits the number of warnings, and translates
+// field names such as spec.myASN into keys such as my-asn.
 func (c *Configuration) addNotef(o model.ConfigObject, reason, format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if o.Kind == "ConfigMap" {
@@ -98,7 +101,7 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	c.configMapNoteCount = 0
 	c.namespace = objs.Namespace
 
-	// update fills c.objects and c.ignored, which at this point contain only pools.
+	// Process the pools first, so that the next two lines count only pools.
 	pools := c.pools.update(c, objs.AddressPools)
 	c.hasPools = len(c.objects) > 0
 	c.hasPoolsElsewhere = len(c.otherNamespaceObjects) > 0
@@ -131,7 +134,8 @@ func (c *Configuration) resolve(objs *Objects, config *PoolConfig) {
 	selectsPool := func(a *advertisementConfig, i int) bool { return a.selectsPool(pools[i]) }
 	c.attachAdvertisements(c.bgp.activeAdvertisements, c.resolvedPools, selectsPool, objs.Nodes)
 
-	// The ConfigMap's pools already have their advertisements. Run attachAdvertisements on throwaway copies, only to get its notes.
+	// Check the advertisements in the ConfigMap too. Its pools already contain them, so attach them to throwaway copies,
+	// only to collect the warnings.
 	copies := slices.Clone(config.Pools)
 	for i := range copies {
 		copies[i].BGP = nil
@@ -183,8 +187,8 @@ func (c *Configuration) NodeLabelKeys() map[string]bool {
 	return keys
 }
 
-// disjointRanges returns the ranges of pool p that overlap neither each other nor the ranges of older pools. ranges
-// holds the ranges that the older pools have kept. It adds a note for each range that it drops.
+// disjointRanges returns the ranges of pool p without those that overlap an earlier range of p or a range of an older
+// pool. It adds a note for each dropped range. The map ranges holds the results for the older pools.
 func (c *Configuration) disjointRanges(p *PoolObject, older []*PoolObject,
 	ranges map[*PoolObject][]model.AddrRange) (kept []model.AddrRange) {
 	for _, r := range p.pool.Ranges {

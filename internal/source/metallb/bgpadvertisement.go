@@ -28,8 +28,8 @@ type advertisementSpec struct {
 	Communities      []string               `json:"communities"`
 }
 
-// advertisementConfig is a BGP advertisement and the pools that it selects. The communities of the embedded BGPAdvertisement
-// are empty until withCommunities resolves them.
+// advertisementConfig is a BGP advertisement and the pools that it selects. The communities of the embedded
+// BGPAdvertisement are empty until withCommunities resolves them.
 type advertisementConfig struct {
 	model.BGPAdvertisement
 	poolSelection
@@ -72,8 +72,9 @@ func (o *BGPObject) setAdvertisement(spec *advertisementSpec) error {
 	)
 }
 
-// withCommunities returns a copy of an advertisement with its communities resolved and sorted. An unknown alias makes
-// the copy invalid, because without a community such as no-export a route may propagate further than intended.
+// withCommunities returns a copy of an advertisement with its community aliases replaced by their values. An unknown
+// alias makes the copy invalid. Skipping it would be unsafe: it might stand for no-export, which keeps a route from
+// spreading.
 func (o *BGPObject) withCommunities(aliases map[string]community) *BGPObject {
 	if o.err != nil {
 		return o

@@ -46,8 +46,8 @@ var configMapKeyReplacer = strings.NewReplacer(
 	"spec.communities", "communities",
 )
 
-// bgpSections holds the unparsed BGP sections of the ConfigMap. They are parsed after the pools, because they can refer
-// to each other in any order. Each node may be nil.
+// bgpSections holds the BGP sections of the ConfigMap as raw YAML. They are parsed after the whole document has been
+// read, because a section can refer to a later one. Each section may be nil.
 type bgpSections struct {
 	peers, communities, profiles *yaml.Node
 	advertisements               map[string]*yaml.Node // by pool name
@@ -115,7 +115,6 @@ func (p *poolParser) parseBGP() {
 		return cmp.Or(e.Other.checkEmpty(), err)
 	})
 
-	// Index the profiles by name, for the peers that refer to them.
 	profiles := map[string]*model.BFDProfile{}
 	for _, o := range c.profiles {
 		if profiles[o.profile.Name] != nil {
@@ -136,8 +135,8 @@ func (p *poolParser) parseBGP() {
 	}
 }
 
-// convertTo validates the entry and stores it in o. The peer is named after its address, so that its name does not
-// depend on the other peers.
+// convertTo validates a peer from the ConfigMap and stores it in o. Such peers have no names, so each is named after
+// its address, which stays the same when other peers are added or removed.
 func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfile) error {
 	spec := peerSpec{
 		MyASN:     e.MyASN,
@@ -182,7 +181,6 @@ func (e *peerEntry) convertTo(o *BGPObject, profiles map[string]*model.BFDProfil
 // parseAdvertisements adds the bgp-advertisements to a pool with protocol bgp. A pool that lists none gets one with the
 // defaults.
 func (p *poolParser) parseAdvertisements(pool *model.Pool, aliases map[string]community) {
-	// convert validates one entry. If the entry is valid, it adds the advertisement to the pool and to the configuration.
 	convert := func(o *BGPObject, e *advertisementEntry) error {
 		spec := &advertisementSpec{
 			Pools:       []string{pool.Name},
@@ -289,7 +287,8 @@ func rewordDecodeError(n *yaml.Node, key string, err error) error {
 	return errorAt(n, "an entry of %s has a key twice, or mixes up a list, a mapping and a single value", key)
 }
 
-// countYAMLNodes returns the number of YAML nodes in n, with aliases expanded. It stops early once the count exceeds limit.
+// countYAMLNodes returns the number of YAML nodes in n, with aliases expanded. It stops early once the count exceeds
+// limit.
 func countYAMLNodes(n *yaml.Node, limit int) int {
 	count := 1
 	for _, child := range resolveAlias(n).Content {

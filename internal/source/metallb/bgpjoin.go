@@ -20,7 +20,7 @@ type bgpState struct {
 
 	resolvedPeers        []model.BGPPeer // sorted by name
 	peerNames            map[string]bool // names of all valid peers, including those not in resolvedPeers
-	activeAdvertisements []*BGPObject    // the active advertisements
+	activeAdvertisements []*BGPObject
 	nodeSelectors        model.Selectors // the node selectors of all peers and advertisements
 
 	// lastCompletePeers holds the last version of each peer whose Secret and BFDProfile both existed, so that a typo in a
@@ -55,7 +55,7 @@ func (c *Configuration) resolveBGP(objs *Objects, config *PoolConfig) {
 	profiles := append(c.bgp.profiles.update(c, objs.BFDProfiles), config.profiles...)
 	peers := c.bgp.peers.update(c, objs.BGPPeers)
 	if len(objs.ForbiddenResources) > 0 {
-		// A session with an incomplete configuration could withdraw routes.
+		// Open no sessions, because a session with incomplete advertisements could withdraw routes.
 		c.addNotef(model.ConfigObject{}, model.NotServed, "BGPPeers have no effect, because the account may not read %s; "+
 			"install the manifests of this release", strings.Join(objs.ForbiddenResources, ", "))
 		peers = nil
@@ -116,7 +116,7 @@ func (c *Configuration) resolvePeers(objs *Objects, peers []*BGPObject) {
 		passwordProblem := c.resolvePassword(&obj.peer, secrets, objs)
 		profileProblem := c.resolveBFDProfile(&obj.peer)
 		if problem := cmp.Or(passwordProblem, profileProblem); problem != "" {
-			// The Secret or the profile is unusable. Fall back to the last complete version of the same object, if there is one.
+			// The peer's Secret or BFDProfile is unusable. Keep the last working version of this peer, if there is one.
 			last, known := previous[obj.peer.Name]
 			if !known || last.Object != obj.peer.Object {
 				c.noteNoEffect(obj, "no node opens a session with this peer, because %s", problem)
@@ -207,8 +207,9 @@ func (c *Configuration) resolveBFDProfile(p *peerConfig) string {
 	return ""
 }
 
-// excludeDuplicateSessions narrows a peer's node selectors to exclude the nodes on which an older peer opens the same
-// connection. A router would close one of the two connections. It returns false if the peer cannot be used at all.
+// excludeDuplicateSessions keeps a peer off the nodes that already connect to the same router through an older peer,
+// because the router would close one of the two connections. It narrows the peer's node selectors, and returns false if
+// the peer cannot be used at all.
 func (c *Configuration) excludeDuplicateSessions(o *BGPObject, nodes map[model.ObjectName]*model.Node) bool {
 	p := &o.peer
 	var duplicates []string
@@ -268,8 +269,8 @@ func subtractSelectors(from, other model.Selectors) model.Selectors {
 		from = model.Selectors{nil}
 	}
 
-	// An object fails a selector if it fails any one requirement. So for each excluded selector, replace every selector in
-	// from with one copy per requirement, extended by the negation of that requirement.
+	// Apply De Morgan's law: "s and not (a and b)" equals "(s and not a) or (s and not b)". Each selector in from
+	// therefore becomes one selector for each requirement of the excluded selector.
 	for _, excluded := range other {
 		if len(from)*len(excluded) > maxDerivedSelectors {
 			return nil

@@ -68,7 +68,6 @@ func (c *Configuration) noteIfNoNodeSelected(o *BGPObject, objs *Objects) {
 func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 	var hasDirectPeer, hasMultiHopPeer bool
 	for _, p := range c.bgp.resolvedPeers {
-		// The pointers are equal if the peer uses this profile. An iBGP peer counts as multihop.
 		if p.BFD == &o.profile {
 			if p.Session.MultiHop || p.Session.IsIBGP() {
 				hasMultiHopPeer = true
@@ -83,16 +82,17 @@ func (c *Configuration) noteUnusedMinimumTTL(o *BGPObject) {
 	}
 }
 
-// attachAdvertisements appends each BGP advertisement to the pools that it selects, and adds notes about advertisements and pools
-// that have no effect. selects reports whether an advertisement selects the pool with the given index.
-func (c *Configuration) attachAdvertisements(advertisements []*BGPObject, pools []model.Pool, selects func(a *advertisementConfig, pool int) bool,
+// attachAdvertisements appends each BGP advertisement to the pools that it selects, and adds notes about advertisements
+// and pools that have no effect. selects reports whether an advertisement selects the pool with the given index.
+func (c *Configuration) attachAdvertisements(advertisements []*BGPObject, pools []model.Pool,
+	selects func(a *advertisementConfig, pool int) bool,
 	nodes map[model.ObjectName]*model.Node) {
 	for _, o := range advertisements {
 		c.noteAdvertisementPeers(o)
 
 		a := &o.advertisement
 		var selectsAnyPool bool
-		var aggregateNote, conflictNote string // only the first one of each is noted
+		var aggregateNote, conflictNote string // the first warning of each kind
 		for i := range pools {
 			if !selects(a, i) {
 				continue
@@ -127,8 +127,8 @@ func (c *Configuration) attachAdvertisements(advertisements []*BGPObject, pools 
 	}
 }
 
-// describeWideAggregate returns a note about the first range of pool p that is too small for the advertisement's
-// aggregation length, or "" if there is none. See model.Pool.Prefix.
+// describeWideAggregate returns a warning if the advertisement's aggregated route would cover addresses outside a range
+// of pool p, such as a /24 route for a /26 range. Otherwise it returns "".
 func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 	for _, r := range p.Ranges {
 		field := "spec.aggregationLength"
@@ -142,7 +142,7 @@ func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 			continue
 		}
 
-		// The aggregates fit only if the range starts and ends on their boundaries.
+		// Every aggregated route stays inside the range only if the first and the last one do.
 		firstAggregate := model.RangeFromPrefix(netip.PrefixFrom(r.First, length))
 		lastAggregate := model.RangeFromPrefix(netip.PrefixFrom(r.Last, length))
 		if firstAggregate.First != r.First || lastAggregate.Last != r.Last {
@@ -153,9 +153,9 @@ func describeWideAggregate(a *model.BGPAdvertisement, p *model.Pool) string {
 	return ""
 }
 
-// describeConflict returns a note about the first advertisement of pool p that announces the same routes as a with a
-// different local preference or AS path, or "" if there is none. As in MetalLB, advertisements that select Services are
-// not compared.
+// describeConflict returns a warning if another advertisement of pool p announces the same routes as a, but with a
+// different local preference or AS path. Otherwise it returns "". As in MetalLB, advertisements with Service selectors
+// are not compared.
 func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Pool,
 	nodes map[model.ObjectName]*model.Node) string {
 	advertisingNodes := sync.OnceValue(func() []*model.Node { return selectedNodes(nodes, a.Nodes) })
@@ -167,7 +167,7 @@ func (c *Configuration) describeConflict(a *model.BGPAdvertisement, p *model.Poo
 			continue
 		}
 
-		// The routes are the same if the aggregation length is equal for an IP family that the pool has.
+		// Two advertisements of a pool announce the same routes if they aggregate to the same prefix length.
 		sameRoutes := (a.Length4 == b.Length4 && p.HasFamily(false)) || (a.Length6 == b.Length6 && p.HasFamily(true))
 		if !sameRoutes {
 			continue
@@ -213,7 +213,7 @@ func (c *Configuration) noteUnadvertised(p *model.Pool) {
 		})
 	}
 
-	// The addresses are completely unreachable only if no L2Advertisement announces them either.
+	// Use the more severe reason if no L2Advertisement announces the pool either, because it is then unreachable.
 	reason := model.NotServed
 	if p.IsBGPOnly() {
 		reason = model.NotAdvertised

@@ -86,8 +86,8 @@ func decodeSpec[S any](u *unstructured.Unstructured, o *BGPObject, set func(*S) 
 	o.err = set(&typed.Spec)
 }
 
-// decodeCustomResource decodes object into to, and returns an error for each unknown field separately. The errors name
-// the field but never quote a string value, which may be a password.
+// decodeCustomResource decodes object into *to. unknown has one error for each unknown field. Errors name the field but
+// never quote a string value, which may be a password.
 func decodeCustomResource[T any](object map[string]any, to *T) (unknown []error, err error) {
 	text, err := json.Marshal(object)
 	if err != nil {
@@ -96,7 +96,8 @@ func decodeCustomResource[T any](object map[string]any, to *T) (unknown []error,
 
 	unknown, err = strictjson.UnmarshalStrict(text, to, strictjson.DisallowUnknownFields)
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		err = fmt.Errorf("%s must be %s, not %s", typeErr.Field, describeGoKindForUser(typeErr.Type.Kind().String()), typeErr.Value)
+		err = fmt.Errorf("%s must be %s, not %s", typeErr.Field, describeGoKindForUser(typeErr.Type.Kind().String()),
+			typeErr.Value)
 	}
 	return unknown, err
 }
@@ -131,8 +132,8 @@ type BGPSecret struct {
 // kubernetes.io/basic-auth. It has no side effects.
 func ConvertBGPSecret(o *corev1.Secret) (s BGPSecret, ok bool) {
 	password, hasPassword := o.Data[corev1.BasicAuthPasswordKey]
-	password = bytes.TrimRight(password, "\r\n") // left by `echo` or an editor; FRR strips it too
-	// Bound the stored size. The extra byte lets resolvePassword see that the password is too long.
+	password = bytes.TrimRight(password, "\r\n") // `echo` and editors append a newline; FRR strips it too
+	// Truncate a huge password to save memory, but keep one byte too many, so that it is still rejected later.
 	password = password[:min(len(password), maxBGPPasswordLen+1)]
 
 	s = BGPSecret{Name: model.NameOf(o), password: model.Password(password), hasPassword: hasPassword}

@@ -19,8 +19,8 @@ const (
 	defaultHoldTime   = 90 * time.Second
 	maxBGPTimer       = 65535 * time.Second // the hold time is a 16-bit field in BGP
 	maxBGPPasswordLen = 80                  // bytes; the kernel's limit for TCP MD5
-	// defaultMinimumTTL accepts any TTL. MetalLB's reference gives 254 as the default, but MetalLB configures FRR to
-	// accept any TTL from a multihop peer.
+	// defaultMinimumTTL accepts BFD packets with any TTL. MetalLB documents a default of 254, but actually accepts any TTL
+	// from a multihop peer.
 	defaultMinimumTTL = 1
 )
 
@@ -126,7 +126,7 @@ func (o *BGPObject) setAddresses(spec *peerSpec) error {
 	s.Addr, errs[0] = parseOptionalAddr("spec.peerAddress", spec.Address)
 	s.Source, errs[1] = parseOptionalAddr("spec.sourceAddress", spec.Source)
 	s.RouterID, errs[2] = parseOptionalAddr("spec.routerID", spec.RouterID)
-	if s.Source.IsValid() && s.Source.Is4() != s.Addr.Is4() { // a session on an interface has no Addr, and uses IPv6
+	if s.Source.IsValid() && s.Source.Is4() != s.Addr.Is4() { // an unnumbered peer has no Addr, and counts as IPv6
 		s.Source = netip.Addr{}
 		o.warnf("spec.sourceAddress has no effect, because the session uses the other IP family")
 	}
@@ -161,7 +161,7 @@ func (o *BGPObject) setTimers(spec *peerSpec) error {
 	case spec.Hold == "" && spec.Keepalive == "":
 		hold = defaultHoldTime
 	case spec.Hold == "":
-		// BGP usually holds for three keepalive intervals. min prevents an overflow.
+		// By convention, the hold time is three keepalive intervals. min prevents an overflow.
 		hold = 3 * min(keepalive, maxBGPTimer)
 	}
 
@@ -238,7 +238,6 @@ func (o *BGPObject) setBFDProfile(spec *bfdProfileSpec) (err error) {
 		return n
 	}
 
-	// Intervals are in milliseconds: 300 by default, and from 10 to 60,000.
 	checkedInterval := func(field string, value *uint32) time.Duration {
 		return time.Duration(checkedNumber(field, value, 300, 10, 60_000)) * time.Millisecond
 	}
@@ -252,7 +251,7 @@ func (o *BGPObject) setBFDProfile(spec *bfdProfileSpec) (err error) {
 		MinimumTTL: uint8(checkedNumber("spec.minimumTtl", spec.MinimumTTL, defaultMinimumTTL, 1, 254)),
 	}
 
-	checkedInterval("spec.echoInterval", spec.EchoInterval) // only validated
+	checkedInterval("spec.echoInterval", spec.EchoInterval) // check the range, although the value is not used
 	const noEcho = " has no effect, because minato has no echo mode; BFD detects failures with its control packets"
 	if spec.Echo {
 		o.warnf("spec.echoMode" + noEcho)

@@ -18,7 +18,7 @@ import (
 
 // Objects holds the cluster objects that a Configuration is computed from.
 type Objects struct {
-	Namespace        string      // objects in other namespaces are only reported
+	Namespace        string      // objects in other namespaces have no effect, and get a warning
 	ConfigMap        *PoolConfig // nil if there is none
 	AddressPools     map[model.ObjectName]*PoolObject
 	L2Advertisements map[model.ObjectName]*AdvertisementObject
@@ -28,7 +28,7 @@ type Objects struct {
 	ForbiddenResources []string // BGP resources that RBAC does not allow minato to read
 	BGPSecrets         map[model.ObjectName]BGPSecret
 	SecretsForbidden   bool
-	AssumeBGPSecrets   bool // treat peers as complete without reading their Secrets
+	AssumeBGPSecrets   bool // do not require the password Secrets of peers to exist
 
 	Nodes            map[model.ObjectName]*model.Node
 	LocalNodeOnly    bool // Nodes contains only the agent's own node

@@ -5,7 +5,7 @@ const (
 	maxPoolRanges = 5_000
 	// maxCommunities limits the communities of a BGPAdvertisement, so that a route fits into one BGP message.
 	maxCommunities = 200
-	// maxDerivedSelectors limits the node selectors of a BGPPeer after the nodes of duplicate peers are excluded.
+	// maxDerivedSelectors limits the node selectors that subtractSelectors generates, whose number can grow exponentially.
 	maxDerivedSelectors = 1_000
 )
 
@@ -13,5 +13,5 @@ const (
 const (
 	maxBGPConfigYAMLNodes = 100_000
 	maxBGPEntryYAMLNodes  = 5_000
-	minBGPEntryYAMLNodes  = 50 // a smaller entry is counted as this size
+	minBGPEntryYAMLNodes  = 50 // the size that is counted for an entry even if it is smaller
 )

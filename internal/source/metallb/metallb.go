@@ -15,8 +15,8 @@ import (
 	"minato/internal/model"
 )
 
-// APIVersion is the API group and version of MetalLB's custom resources. Only resources in the pool namespace take
-// effect, because anyone who can write them can assign any address of the nodes' network.
+// APIVersion is the API group and version of MetalLB's custom resources. minato obeys them only in the namespace of the
+// address pools, because anyone who can write them can assign any address of the nodes' network.
 const APIVersion = Group + "/v1beta1"
 
 // Group is MetalLB's API group.
@@ -66,7 +66,7 @@ type PoolObject struct {
 	pool                 model.Pool
 	labels               map[string]string
 	created              time.Time
-	hasServiceAllocation bool // such pools are tried before unrestricted ones
+	hasServiceAllocation bool // spec.serviceAllocation is set, so the pool is tried first
 	priority             int
 	namespaceSelectors   model.Selectors // selects namespaces in addition to pool.Namespaces
 	err                  error
@@ -123,7 +123,7 @@ func ConvertAddressPool(o *IPAddressPool) *PoolObject {
 		out.namespaceSelectors, namespacesErr = convertSelectors("spec.serviceAllocation.namespaceSelectors",
 			a.NamespaceSelectors)
 		out.pool.Services, servicesErr = convertSelectors("spec.serviceAllocation.serviceSelectors", a.ServiceSelectors)
-		// Namespaces must not be nil here, because nil allows all namespaces. Those that match the selectors are added later.
+		// Use a non-nil slice even if only selectors are given, because nil would allow all namespaces.
 		if len(a.Namespaces)+len(a.NamespaceSelectors) > 0 {
 			out.pool.Namespaces = append([]string{}, a.Namespaces...)
 		}

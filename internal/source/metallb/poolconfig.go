@@ -37,8 +37,8 @@ type PoolConfig struct {
 	peers, profiles, advertisements []*BGPObject
 }
 
-// shouldReplace reports whether c should replace the active configuration. Either may be nil. A version with BGP errors
-// does not replace a version that has none, so that a typo in a peer does not close that peer's session.
+// shouldReplace reports whether c should replace the active version of the ConfigMap. Either may be nil. A version with
+// BGP errors never replaces an error-free one, so that a typo in a peer does not close its session.
 func (c *PoolConfig) shouldReplace(active *PoolConfig) bool {
 	if c == nil {
 		return true
@@ -122,7 +122,7 @@ func nextDocument(d *yaml.Decoder) (*yaml.Node, error) {
 	}
 }
 
-// poolParser builds a PoolConfig.
+// poolParser parses the YAML in MetalLB's ConfigMap into a PoolConfig.
 type poolParser struct {
 	config     *PoolConfig
 	rangeCount int // address ranges in all pools so far
@@ -169,7 +169,7 @@ func (p *poolParser) parsePool(n *yaml.Node) error {
 			return errorAt(advertisements, "pool %q is a layer2 pool and cannot have bgp-advertisements", pool.Name)
 		}
 	case "bgp":
-		// The pool has no L2 advertisements, so setting Advertised stops announcements on the LAN.
+		// With Advertised set, only L2 advertisements cause ARP and NDP announcements, and a BGP pool has none.
 		pool.Advertised = true
 		p.bgp.advertisements[pool.Name] = advertisements
 	default:
@@ -230,8 +230,8 @@ func ConfigMapConverter(namespace string) func(*corev1.ConfigMap) (c *PoolConfig
 	}
 }
 
-// replacedPools returns copies of the ConfigMap's pools, marked as Replaced. They are used while IPAddressPools take
-// over. Otherwise a Service would lose its address unless its new pool happened to be created first.
+// replacedPools returns copies of the ConfigMap's pools, marked as Replaced. During a migration to IPAddressPools, they
+// let a Service keep its address even if the IPAddressPool for it has not been created yet.
 func (c *PoolConfig) replacedPools() (pools []model.Pool) {
 	if c == nil {
 		return nil
