@@ -53,10 +53,11 @@ func (r *runner) startAPI() error {
 	}
 
 	r.api.Store(api)
-	r.Run("size of the store", func(ctx context.Context) error { return reportStoreQuota(ctx, r.statusBoard, api.CheckQuota) })
+	r.Run("size of the store", func(ctx context.Context) error {
+		return reportStoreQuota(ctx, r.statusBoard, api.CheckQuota)
+	})
 	r.Run("Kubernetes API", func(context.Context) error { return api.Wait() })
 
-	// The timeout does not count the time in which this process is busy, so a slow machine does not fail.
 	ctx, cancel := busy.WithTimeout(r.Context(), startupTimeout, os.Getpid())
 	defer cancel()
 	if err := api.WaitReady(ctx); err != nil || r.cfg.NoGatewayAPI {
@@ -70,9 +71,8 @@ func (r *runner) startAPI() error {
 	return gatewayapi.WatchGatewayClassCRD(r.Context(), api.CRDInformer(), client.Discovery().RESTClient(), r.opt.Log)
 }
 
-// chooseAPIPort opens the API port on loopback. It must run before the network starts, because the packet filter
-// includes the port. If the port is in use and was not set by a flag, the instance permanently moves to the next free
-// one.
+// chooseAPIPort opens the API port on loopback. If the port is in use and no flag has set it, the instance permanently
+// moves to the next free port. This must happen before the network starts, because the firewall rules contain the port.
 func (r *runner) chooseAPIPort() (err error) {
 	const attempts = 100
 	for range attempts {
@@ -80,7 +80,7 @@ func (r *runner) chooseAPIPort() (err error) {
 			r.OnClose(func() { r.apiLoopbackListener.Close() })
 			return nil
 		}
-		if r.opt.FixedAPIPort || r.cfg.Publish { // a container publishes one fixed port
+		if r.opt.FixedAPIPort || r.cfg.Publish { // with --publish, the container engine forwards only this port
 			break
 		}
 		r.cfg.APIPort++
@@ -107,13 +107,14 @@ func (r *runner) apiAddr() netip.AddrPort {
 // dialAPI connects to the API server from a node's network namespace.
 func (r *runner) dialAPI(ctx context.Context, from netns.NS) (net.Conn, error) {
 	addr := r.apiAddr()
-	if r.cfg.HostIsNode { // this machine may lose its address for a while, for example with a wireless link
+	if r.cfg.HostIsNode { // use loopback, because the host may lose its address, for example on Wi-Fi
 		addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), addr.Port())
 	}
 	return from.DialContext(ctx, "tcp", addr.String())
 }
 
-// dialForAPIServer dials on behalf of the API server. It reaches kubelets from the host, and pods and Services from a node.
+// dialForAPIServer dials on behalf of the API server. It reaches kubelets from the host, and pods and Services from a
+// node.
 func (r *runner) dialForAPIServer(ctx context.Context, network, addr string) (net.Conn, error) {
 	if to, err := netip.ParseAddrPort(addr); err == nil && model.PrefixesContain(r.cfg.NodeCIDRs(), to.Addr()) {
 		return new(net.Dialer).DialContext(ctx, network, addr)

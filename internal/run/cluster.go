@@ -106,14 +106,14 @@ func (r *runner) startCluster() error {
 	})
 }
 
-// isNodeAlive reports whether a virtual node can reach the API server. Such a node has not failed, even if it is too
-// slow to renew its Lease in time.
+// isNodeAlive reports whether a virtual node can reach the API server. If so, a late Lease renewal means that the node
+// is only slow, and has not failed.
 func (r *runner) isNodeAlive(name string) bool {
 	n, err := r.fleet.LookupNode(name)
 	return err == nil && !n.IsPartitioned() && r.network.CanReachAPI(r.Context(), name)
 }
 
-// applyInstanceSettings copies settings of the instance into a batch, because they cannot be read from the API.
+// applyInstanceSettings adds the instance's settings, such as --lb-range, to the input from which snapshots are built.
 func (r *runner) applyInstanceSettings(b *source.Batch) {
 	machines := r.cfg.HostAddrs()
 	for _, n := range r.cfg.Nodes {
@@ -183,7 +183,7 @@ func (r *runner) startServices(api statuswriter.API) error {
 		statuswriter.DNSConfigWriter{API: api, Check: r.fleet.Nodes[0].DNS.ValidateCorefile}.Run)
 
 	var err error
-	// The Ingress and Gateway writers create objects, which the agent role may not do.
+	// The Ingress and Gateway status writers create objects, which the agent's RBAC role forbids. Use a privileged client.
 	api.Client, err = kube.NewClient(r.api.Load().PrivilegedConfig())
 	if err != nil {
 		return err
@@ -201,7 +201,7 @@ func (r *runner) startServices(api statuswriter.API) error {
 		HostPorts: hostPorts,
 		ProxyPorts: func(name string) (ports route.Ports, known bool) {
 			n, err := r.fleet.LookupNode(name)
-			if err != nil { // no virtual node has this name, so it is certain that no proxy listens there
+			if err != nil { // this Node is not one of the instance's, so it runs no proxy
 				return route.Ports{}, true
 			}
 			return n.Services.IngressPorts()
@@ -230,8 +230,8 @@ func (r *runner) hostIngressExposure() nodes.IngressExposure {
 	}
 }
 
-// servesTargetPort reports whether the named node's proxy listens on a Gateway target port. A node that is not part of
-// the instance is known not to listen.
+// servesTargetPort reports whether the named node's proxy listens on a Gateway target port. For a node that is not part
+// of the instance, it returns false, true.
 func (r *runner) servesTargetPort(name string, port uint16) (listening, known bool) {
 	n, err := r.fleet.LookupNode(name)
 	if err != nil {
@@ -323,7 +323,6 @@ func (r *runner) startKubelet(n *fleet.Node, evictor *kubelet.Evictor) error {
 	if err != nil {
 		return err
 	}
-	// Issue the kubelet's serving certificate. servingCert fetches the current one on each use.
 	if _, err := api.IssueKubeletCert(n.Name, n.Addrs...); err != nil {
 		return err
 	}

@@ -11,9 +11,9 @@ import (
 	"minato/internal/sys/systemd"
 )
 
-// setUpOOMScoreAndSystemd prepares the process for memory pressure, user logout and system shutdown. It must run before containerd
-// starts, because containerd inherits the OOM score and the systemd scope. Failures are not fatal, because the cluster
-// works regardless.
+// setUpOOMScoreAndSystemd prepares the process for memory pressure, user logout and system shutdown. It must run before
+// containerd starts, because containerd inherits the OOM score and the systemd scope. Failures are not fatal, because
+// the cluster works regardless.
 func (r *runner) setUpOOMScoreAndSystemd() {
 	if err := containerd.LowerOOMScores(r.containerdConfig()); err != nil {
 		r.opt.Log.Info("cannot lower the OOM score; without memory, the kernel may kill minato before a pod", "error", err)
@@ -26,7 +26,8 @@ func (r *runner) setUpOOMScoreAndSystemd() {
 		return
 	}
 
-	// Finish even after a signal, so that running pods are never left without their shutdown unit.
+	// Ignore cancellation, so that a signal cannot leave running pods without the systemd unit that stops them at
+	// shutdown.
 	ctx := context.WithoutCancel(r.Context())
 
 	// Move the processes out of the login session, where a logout could kill them.

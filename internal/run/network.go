@@ -61,7 +61,7 @@ func (r *runner) startNetwork() error {
 		r.Printf("  warning: %s", f.Text)
 	}
 
-	// Save the configuration only now, when its ranges are known to be free.
+	// Save the configuration only now that its address ranges have been checked for conflicts.
 	if err := r.saveConfig(); err != nil {
 		return err
 	}
@@ -191,8 +191,8 @@ func (r *runner) dnsConfig(n *fleet.Node) node.DNSConfig {
 	}
 }
 
-// probeLANAddrs reserves the load balancer addresses that other machines on the LAN already use. It does nothing
-// without --host.
+// probeLANAddrs finds the load balancer addresses that other machines on the LAN already use, so that no Service gets
+// them. It does nothing without --host.
 func (r *runner) probeLANAddrs() error {
 	if !r.cfg.HostIsNode {
 		return nil

@@ -43,7 +43,7 @@ func (e *lazyEnforcer) waitUntilReady(ctx context.Context) (*policies.Enforcer, 
 	}
 }
 
-// policyWarning returns the warning for the current NetworkPolicy mode, if any. See apiserver.Config.PolicyWarning.
+// policyWarning returns the warning that the API server sends to clients about the NetworkPolicy mode, or "".
 func (e *lazyEnforcer) policyWarning() string {
 	if text := e.modeWarning.Load(); text != nil {
 		return *text

@@ -31,8 +31,8 @@ func resolverAddrs(cfg instance.Config) (addrs []netip.Addr) {
 	return slices.Compact(addrs)
 }
 
-// instanceExistsWithSameRanges reports whether the instance already exists with the ranges in cfg. In that case, only `minato
-// delete` can change them.
+// instanceExistsWithSameRanges reports whether the instance was already created with the address ranges in cfg. The
+// user then cannot change them without `minato delete`.
 func instanceExistsWithSameRanges(inst instance.Instance, cfg instance.Config) bool {
 	saved, ok, err := inst.LoadConfig()
 	return ok && err == nil && saved.ChangedImmutableFlag(cfg) == ""
@@ -41,11 +41,11 @@ func instanceExistsWithSameRanges(inst instance.Instance, cfg instance.Config) b
 // resolverPollInterval is how often the host's list of DNS servers is reread.
 const resolverPollInterval = 2 * time.Second
 
-// startServiceRangeSync keeps the host and the data planes in sync with the ServiceCIDR objects, the ClusterIPs and the
+// startServiceRangeSync keeps the host and the nodes in sync with the ServiceCIDR objects, the ClusterIPs and the
 // host's DNS servers.
 //
-// It must run before the data planes start. Otherwise, after a restart, they would briefly stop dropping traffic to
-// unallocated ClusterIPs in ranges that were added later.
+// It must run before the nodes program the kernel. Otherwise they would briefly forget the ranges from ServiceCIDR
+// objects after a restart, and let traffic to unallocated ClusterIPs pass.
 func (r *runner) startServiceRangeSync() error {
 	changed := wake.New()
 	serviceCIDRs, err := r.api.Load().WatchServiceCIDRs(changed.Notify)
@@ -53,8 +53,8 @@ func (r *runner) startServiceRangeSync() error {
 		return err
 	}
 
-	// update passes changed ranges and DNS servers to the host, and the host's resulting ranges to the nodes. If a node
-	// fails, guarded is nil, so the next call tries again.
+	// update passes the ServiceCIDRs and DNS servers to the host network, which computes the ranges for the nodes. guarded
+	// holds the ranges that all nodes have applied. It is nil after a failure, so that the next call retries.
 	var knownCIDRs, guarded []netip.Prefix
 	var knownServers []netip.Addr
 	update := func(ctx context.Context) {
@@ -89,8 +89,8 @@ func (r *runner) startServiceRangeSync() error {
 	return nil
 }
 
-// dropUnallocatedClusterIPs makes every node drop traffic to unallocated ClusterIPs in ranges. It returns ranges, or nil if
-// any node failed.
+// dropUnallocatedClusterIPs makes every node drop traffic to unallocated ClusterIPs in ranges. It returns ranges, or
+// nil if any node failed.
 func (r *runner) dropUnallocatedClusterIPs(ranges []netip.Prefix) []netip.Prefix {
 	var findings []status.Observation
 	for _, n := range r.fleet.Nodes {
@@ -110,7 +110,7 @@ func (r *runner) dropUnallocatedClusterIPs(ranges []netip.Prefix) []netip.Prefix
 	return ranges
 }
 
-// watchClusterIPs forwards ClusterIP changes to the node network until ctx is done.
+// watchClusterIPs tells the node network about added and removed ClusterIPs until ctx is done.
 func (r *runner) watchClusterIPs(ctx context.Context) error {
 	changed, cancel := r.snapshotBuilder.Subscribe()
 	defer cancel()

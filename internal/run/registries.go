@@ -8,8 +8,8 @@ import (
 	"minato/internal/apply/status"
 )
 
-// watchRegistrySettings periodically reloads the registry settings and reports problems with them. The kubelets also reload
-// the settings before each pull.
+// watchRegistrySettings periodically reloads the registry settings and reports problems with them. The kubelets also
+// reload the settings before each pull.
 func (r *runner) watchRegistrySettings() {
 	const period = 5 * time.Second
 	if r.cfg.RegistryHostsDir == "" {

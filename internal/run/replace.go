@@ -14,8 +14,8 @@ import (
 	"minato/internal/sys/handover"
 )
 
-// lockOrTakeOverInstance takes the instance lock. With --replace, it first takes over from the running process and inherits
-// its sockets. replaced reports whether there was such a process.
+// lockOrTakeOverInstance takes the instance lock. With --replace, it first takes over from the running process and
+// inherits its sockets. replaced reports whether there was such a process.
 func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), replaced bool, err error) {
 	r.sockets = handover.New()
 	unlock, err = r.inst.Lock()
@@ -27,7 +27,7 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 			"choose another --name", err, r.inst.Name)
 	}
 
-	// Check the new settings first, while the old process can still continue.
+	// Check the new settings before the takeover, so that the old process keeps running if they are invalid.
 	if _, err := nodes.Preflight(NetworkConfig(r.inst, r.cfg, r.opt.Log)); err != nil {
 		return nil, false, fmt.Errorf("%w; the running process continues", err)
 	}
@@ -55,8 +55,8 @@ func (r *runner) lockOrTakeOverInstance(ctx context.Context) (unlock func(), rep
 	return unlock, true, err
 }
 
-// completeHandover tells the replaced process to exit once the Ingress proxy of every node knows its ports. Frozen
-// nodes are skipped, because they receive no updates.
+// completeHandover waits until every node's Ingress proxy has chosen its ports, and then tells the old process to exit.
+// It does not wait for paused or partitioned nodes, because they receive no updates.
 func (r *runner) completeHandover() error {
 	deadline, cancel := busy.WithTimeout(context.Background(), startupTimeout, os.Getpid())
 	defer cancel()

@@ -60,7 +60,7 @@ type Options struct {
 	Log      *slog.Logger
 	Owner    Owner
 	Replace  bool   // take over from the process that runs the instance, if there is one
-	Detached bool   // the process runs in the background, and should outlive the login
+	Detached bool   // the process runs in the background, and should survive a logout
 	OnReady  func() // optional: called just before the user learns that the instance is ready
 	// FixedAPIPort makes Up fail if the API port is in use. Otherwise Up picks the next free port.
 	FixedAPIPort bool
@@ -95,8 +95,8 @@ type runner struct {
 	statusBoard     *status.Board
 
 	sockets      *handover.Set
-	requestSpool *spool.Store      // stores buffered requests for all nodes
-	connLimits   *connlimit.Limits // limits the connections accepted on sockets
+	requestSpool *spool.Store // stores buffered requests for all nodes
+	connLimits   *connlimit.Limits
 	*lifecycle.Process
 
 	apiLoopbackListener net.Listener
@@ -104,7 +104,7 @@ type runner struct {
 	machineAddrs        []netip.Addr // the addresses that model.HostDNSName resolves to
 	network             *nodes.Network
 	fleet               *fleet.Fleet
-	neighbourProber     *neighbours.Prober // nil if no other machines are on the nodes' network
+	neighbourProber     *neighbours.Prober // nil without --host
 	containerd          *containerd.Daemon
 	imageStore          *images.Store
 	startupGate         *publish.Gate
@@ -172,8 +172,8 @@ func Up(ctx context.Context, inst instance.Instance, cfg instance.Config, opt Op
 		}
 
 		r.sockets.Close()
-		// The user interrupted a replacement, so nothing serves the cluster now. After a real failure this hint is not
-		// needed, because the CLI restarts the old binary.
+		// The user pressed Ctrl-C during --replace, so neither process serves the cluster now. Other failures need no such
+		// hint, because the CLI then restarts the old binary.
 		if replaced && ctx.Err() != nil {
 			r.Printf("the replaced process has ended too; pods continue to run. To start the cluster again: minato up --name %s",
 				inst.Name)
@@ -214,7 +214,7 @@ func (r *runner) start() error {
 		return err
 	}
 
-	// The gate holds the connections that clients open to Services through the API server, until the start is done.
+	// Clients can tunnel to Services through the API server. The gate makes them wait until startup has finished.
 	lan := control.LANDialer{
 		Settings:  r.cfg,
 		Interface: nodes.HostLinkName(r.inst.Name),
@@ -223,7 +223,6 @@ func (r *runner) start() error {
 	}
 	r.startupGate = publish.NewGate(r.Context(), lan)
 
-	// Run three steps in parallel, and wait for all of them.
 	results := make(chan error, 2)
 	go func() { results <- r.Step("containerd", r.startRuntime) }()
 	go func() {
@@ -285,6 +284,6 @@ func (r *runner) start() error {
 	return nil
 }
 
-// controlPlaneMemory is the memory reserved for the API server, the controllers and containerd. The remainder is available for
-// client connections to the proxies.
+// controlPlaneMemory is the memory reserved for the API server, the controllers and containerd. The proxies may use the
+// rest of the available memory for client connections.
 const controlPlaneMemory = 384 << 20

@@ -7,8 +7,8 @@ import (
 	"minato/internal/apply/status"
 )
 
-// reportStoreQuota checks the store's quota every second until ctx is done, so that `minato status` reports a full
-// store.
+// reportStoreQuota checks the etcd storage quota every second until ctx is done, so that `minato status` can report
+// when it is exceeded.
 func reportStoreQuota(ctx context.Context, board *status.Board, checkQuota func() error) error {
 	for {
 		var findings []status.Observation

@@ -15,15 +15,16 @@ import (
 	"github.com/containerd/containerd/api/services/content/v1"
 )
 
-// A pull downloads an image as blobs. If a power loss corrupts one, every later pull of the image can fail.
+// containerd downloads an image as blobs. This file removes blobs that a power loss may have corrupted, because one
+// corrupt blob can make every later pull of its image fail.
 
 // contentPath returns a path inside containerd's content store.
 func (p paths) contentPath(path ...string) string {
 	return filepath.Join(p.rootDir, "io.containerd.content.v1.content", filepath.Join(path...))
 }
 
-// removePartialDownloads deletes unfinished blob downloads; containerd must not be running. containerd would resume
-// each download from its end, although the earlier bytes may never have reached the disk.
+// removePartialDownloads deletes unfinished blob downloads; containerd must not be running. Otherwise containerd would
+// resume them, although a power loss may have corrupted the bytes downloaded so far.
 func (p paths) removePartialDownloads() error { return os.RemoveAll(p.contentPath("ingest")) }
 
 // removeMissingBlobRecords deletes containerd's records of blobs whose files are missing. containerd 1.6 records a blob
@@ -38,7 +39,6 @@ func (d *Daemon) removeMissingBlobRecords(ctx context.Context) error {
 	client := content.NewContentClient(conn)
 	var blobs []*content.Info
 	stream, err := client.List(ctx, &content.ListContentRequest{})
-	// Read the stream until it fails. io.EOF is its normal end.
 	for err == nil {
 		var part *content.ListContentResponse
 		part, err = stream.Recv()

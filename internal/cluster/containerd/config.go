@@ -21,7 +21,7 @@ import (
 type Config struct {
 	Dir        string // for files that survive a reboot: images, snapshots, configuration, CNI files, log
 	RunDir     string // for sockets, and the state of running containers
-	PauseImage string // see images.PauseImage
+	PauseImage string // image of every pod's sandbox container
 	MirrorURL  string // base URL of the first registry mirror, "http://127.0.0.1:PORT"; empty for none
 	MirrorAuth string // Authorization header for requests to the mirror
 	CgroupRoot string // optional: parent of all pods' cgroups, removed with them
@@ -57,9 +57,9 @@ func (c Config) filePaths() paths {
 // paths holds the paths of the files and directories that containerd and runc use.
 type paths struct {
 	configFile, logFile, pidFile, socket string
-	rootDir                              string // images and snapshots
-	stateDir                             string // state of running containers
-	runcStateDir                         string // runc's state of running containers
+	rootDir                              string // images and unpacked layers
+	stateDir                             string
+	runcStateDir                         string
 }
 
 // templateValues holds the values for the config.toml templates.
@@ -236,8 +236,8 @@ func writeIfChanged(file, text string) (changed bool, err error) {
 	return true, atomicfile.Write(file, []byte(text))
 }
 
-// canLowerOOMScore tests whether this process may lower its OOM score, and restores the score afterwards. Without
-// CAP_SYS_RESOURCE the kernel denies this, and would also deny the negative score that every pod sandbox requests.
+// canLowerOOMScore tests whether this process may lower its oom_score_adj, and restores the value afterwards. Every pod
+// sandbox requests a negative score, which the kernel denies without CAP_SYS_RESOURCE.
 func canLowerOOMScore() (bool, error) {
 	const file = "/proc/self/oom_score_adj"
 	old, err := os.ReadFile(file)
@@ -250,8 +250,8 @@ func canLowerOOMScore() (bool, error) {
 		return false, err
 	}
 
-	// Test with the sandbox's real score. A small decrease proves nothing: even without the capability, a process may go
-	// down to a score that root has set for one of its ancestors.
+	// Test with the score that sandboxes really request. A smaller decrease may succeed even without CAP_SYS_RESOURCE, if
+	// root once gave an ancestor of this process a low score.
 	const sandboxScore = -998
 	if n <= sandboxScore {
 		return true, nil

@@ -28,11 +28,11 @@ import (
 	"minato/internal/sys/busy"
 )
 
-// errStart is wrapped by the error for a containerd that was started but did not become ready.
+// errStart means that containerd was launched but did not become ready.
 var errStart = errors.New("containerd did not start")
 
 const (
-	startTimeout = 30 * time.Second // counts only time without progress
+	startTimeout = 30 * time.Second // excludes the time in which containerd is busy
 	callTimeout  = 2 * time.Minute  // kubelet's --runtime-request-timeout
 )
 
@@ -46,8 +46,8 @@ type Daemon struct {
 	supervisor sync.WaitGroup
 
 	layersMu sync.Mutex // held while layers are checked or synced
-	// lastLayerCheckSucceeded is true if the last RemoveCorruptImages succeeded. A layer without syncedLabel must then have been
-	// unpacked since. It is guarded by layersMu.
+	// lastLayerCheckSucceeded is true if the last RemoveCorruptImages succeeded. That call labels all intact layers, so
+	// any layer without syncedLabel is new. The field is guarded by layersMu.
 	lastLayerCheckSucceeded bool
 }
 
@@ -163,7 +163,7 @@ func (p paths) startProcess() (pid int, exited <-chan struct{}, err error) {
 	}
 
 	done := make(chan struct{})
-	go func() { // reaps the process
+	go func() {
 		defer close(done)
 		defer log.Close()
 		if err := cmd.Wait(); err != nil {
@@ -216,7 +216,6 @@ func (p paths) pingCRI(ctx context.Context) error {
 	return runtime.Close(ctx)
 }
 
-// connectRuntime connects to the CRI runtime service.
 func (p paths) connectRuntime(ctx context.Context) (internalapi.RuntimeService, error) {
 	return criclient.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + p.socket).
 		WithConnectionTimeout(callTimeout).WithTracerProvider(nil).Build(ctx)
@@ -242,7 +241,6 @@ func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 		case <-exited:
 		}
 
-		// Wait until a second has passed since the last launch.
 		select {
 		case <-ctx.Done():
 			return
@@ -254,7 +252,7 @@ func (d *Daemon) supervise(ctx context.Context, exited <-chan struct{}) {
 		_, next, err := d.paths.startProcess()
 		if err != nil {
 			d.cfg.Log.Error("restarting containerd failed; trying again", "error", err)
-			continue // exited is still closed, so the loop retries
+			continue // the exited channel is still closed, so the next iteration does not block on it
 		}
 		exited = next
 	}
@@ -279,8 +277,8 @@ func (d *Daemon) ConnectCRI(ctx context.Context) (internalapi.RuntimeService, in
 	return runtime, syncingImageService{ImageService: images, daemon: d}, nil
 }
 
-// dialNativeAPI connects to containerd's native API, for calls that the CRI lacks. The returned context selects the CRI's
-// containerd namespace.
+// dialNativeAPI connects to containerd's own gRPC API, for calls that the CRI lacks. Calls must use the returned
+// context, which selects the containerd namespace "k8s.io".
 func (d *Daemon) dialNativeAPI(ctx context.Context) (context.Context, *grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("unix://"+d.paths.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	return metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), conn, err

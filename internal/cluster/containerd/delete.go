@@ -23,7 +23,8 @@ import (
 
 // hostWideDirs lists the directories that containerd and libcni create regardless of their configuration, innermost
 // first. They are removed only if empty.
-var hostWideDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd", cniResultsDir, "/var/lib/cni"}
+var hostWideDirs = []string{"/run/containerd/s", "/run/containerd/fifo", "/run/containerd",
+	cniResultsDir, "/var/lib/cni"}
 
 // Delete stops the instance's containerd and its pods, and removes everything they leave behind: processes, mounts,
 // sockets and directories. It is a no-op if there is nothing to remove. It continues after errors and returns all of
@@ -57,7 +58,7 @@ func InUse(cfg Config) bool {
 // stopAndCleanUp stops the pods and containerd, and then removes whatever a crash may have left behind.
 func (c Config) stopAndCleanUp(ctx context.Context) error {
 	files := c.filePaths()
-	bundles := files.bundleDirs() // list them now, because containerd deletes them with the pods
+	bundles := files.bundleDirs() // list the bundles now, because removing the pods deletes them
 	var errs []error
 	if pid := files.runningPID(); pid != 0 {
 		if err := removePods(ctx, c); err != nil {
@@ -80,7 +81,7 @@ func (c Config) stopAndCleanUp(ctx context.Context) error {
 		errs = append(errs, cgroup.Remove(c.CgroupRoot))
 	}
 
-	// Other containerd instances may still use the shared directories, so it is no error if those stay.
+	// Another containerd may still use the host-wide directories, so a directory that is not empty is no error.
 	for _, file := range append(slices.Clip(hostWideDirs), files.pidFile, files.socket, files.socket+".ttrpc") {
 		err := os.Remove(file)
 		inUse := errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) // EBUSY: a mount point
@@ -134,7 +135,7 @@ func stopContainers(ctx context.Context, runtime internalapi.RuntimeService) err
 
 	var wg sync.WaitGroup
 	for _, container := range containers {
-		wg.Go(func() { runtime.StopContainer(ctx, container.Id, 1) }) // StopPodSandbox kills those that do not stop
+		wg.Go(func() { runtime.StopContainer(ctx, container.Id, 1) }) // StopPodSandbox later kills any survivor
 	}
 	wg.Wait()
 	return nil

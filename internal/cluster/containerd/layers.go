@@ -32,8 +32,8 @@ type snapshot struct {
 	client      snapshots.SnapshotsClient
 }
 
-// withSnapshots calls use with all of the CRI's snapshots and the context that their methods need. It holds layersMu
-// during the call.
+// withSnapshots lists all snapshots and calls use with them, holding layersMu. The context passed to use selects the
+// containerd namespace, and must be passed to the snapshots' methods.
 func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []snapshot) error) error {
 	d.layersMu.Lock()
 	defer d.layersMu.Unlock()
@@ -48,7 +48,6 @@ func (d *Daemon) withSnapshots(ctx context.Context, use func(context.Context, []
 	var list []snapshot
 	for _, snapshotter := range []string{"overlayfs", "native"} {
 		stream, err := client.List(ctx, &snapshots.ListSnapshotsRequest{Snapshotter: snapshotter})
-		// Read the stream until it fails. io.EOF is its normal end.
 		for err == nil {
 			var part *snapshots.ListSnapshotsResponse
 			part, err = stream.Recv()
@@ -77,7 +76,7 @@ func (s snapshot) setSyncedLabel(ctx context.Context, value string) error {
 	return ignoreNotFound(err)
 }
 
-// remove deletes the named snapshot from the snapshotter of s.
+// remove deletes the snapshot with the given name, which need not be s but must have the same snapshotter.
 func (s snapshot) remove(ctx context.Context, name string) error {
 	_, err := s.client.Remove(ctx, &snapshots.RemoveSnapshotRequest{Snapshotter: s.snapshotter, Key: name})
 	return ignoreNotFound(err)
@@ -92,8 +91,8 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// layerDir returns the directory that holds a layer's files. containerd reveals it only in the mounts of a view, so a
-// temporary view is created.
+// layerDir returns the directory that holds a layer's files. containerd has no call for that, so layerDir creates a
+// temporary read-only snapshot (a view) of the layer, and reads the directory from its mounts.
 func (s snapshot) layerDir(ctx context.Context) (string, error) {
 	key := "minato-view-" + rand.Text()
 	view, err := s.client.View(ctx, &snapshots.ViewSnapshotRequest{Snapshotter: s.snapshotter, Key: key, Parent: s.Name})
@@ -126,7 +125,7 @@ func (s snapshot) layerDir(ctx context.Context) (string, error) {
 // all of which can be detected without reading the files.
 type layerStats struct {
 	inodes, bytes int64
-	diskUsage     int64 // as containerd counts it, but ignoring file system compression
+	diskUsage     int64 // bytes on disk, as if the file system did not compress
 	hasHoles      bool
 }
 
@@ -153,9 +152,9 @@ func (s snapshot) scanFiles(ctx context.Context) (stats layerStats, err error) {
 		if file.Mode&unix.S_IFMT == unix.S_IFREG && file.Size > 0 {
 			const block = 4096
 			stats.bytes += file.Size
-			// Look for holes only in files that have all their space allocated, which excludes sparse files. Then round the
-			// space up to the file's size, so that a compressed file does not look truncated.
+			// A hole in a fully allocated file is a block that was never written. In a sparse file, holes are normal.
 			stats.hasHoles = stats.hasHoles || (space >= file.Size && hasHole(path, file.Size))
+			// Count at least the file's size, so that a file that the file system has compressed does not look truncated.
 			space = max(space, (file.Size+block-1)/block*block)
 		}
 
@@ -177,8 +176,8 @@ func hasHole(path string, size int64) bool {
 	return err == nil && hole < size
 }
 
-// isIntact reports whether a layer still has everything that was unpacked. Without syncedLabel, the only record to
-// compare with is the disk usage that containerd measured.
+// isIntact reports whether a layer still has all its files and data. It compares stats with the summary in syncedLabel,
+// or for an unlabeled layer with the disk usage that containerd recorded.
 func (s snapshot) isIntact(ctx context.Context, stats layerStats) (bool, error) {
 	if s.isSynced() {
 		return stats.summary() == s.Labels[syncedLabel], nil

@@ -22,13 +22,13 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// This file cleans up after containers when containerd cannot, because it or minato was killed.
+// This file cleans up the containers that are left behind when containerd or minato is killed.
 
 // cniResultsDir is where libcni caches results for every runtime on the host. containerd cannot be configured to use
 // another directory.
 const cniResultsDir = "/var/lib/cni/results"
 
-// glob lists the files that match a pattern. The patterns in this file are valid, so Glob returns no error.
+// glob lists the files that match a pattern, given as path elements. It ignores errors, because all patterns are valid.
 func glob(pattern ...string) []string {
 	files, _ := filepath.Glob(filepath.Join(pattern...))
 	return files
@@ -40,7 +40,7 @@ func (p paths) bundleDirs() []string {
 	return glob(p.stateDir, "io.containerd.runtime.v2.task", "k8s.io", "*")
 }
 
-// killContainers kills the containers that runc still knows, and deletes their cgroups.
+// killContainers kills the containers that remain in runc's state directory, and deletes their cgroups.
 func (p paths) killContainers(ctx context.Context) error {
 	var errs []error
 	for _, dir := range glob(p.runcStateDir, "k8s.io", "*") {
@@ -67,7 +67,8 @@ func (p paths) killShims(ctx context.Context) error {
 	return nil
 }
 
-// removeShimSockets removes the sockets of this instance's shims from the directory that all containerd instances share.
+// removeShimSockets removes the sockets of this instance's shims from the directory that all containerd instances
+// share.
 func (p paths) removeShimSockets() error {
 	for _, bundle := range p.bundleDirs() {
 		socket, err := shimSocket(bundle)
@@ -121,7 +122,7 @@ func removeCNIResults(bundles []string) error {
 }
 
 // removeWritableLayers deletes the writable layers of containers; containerd must not be running. containerd deletes
-// them itself some time after removing a container, but not if it exits first or the disk is too full for its database.
+// such layers only after a delay, so they remain if it exits first, or if the disk is too full to update its database.
 func removeWritableLayers(root string) error {
 	var errs []error
 	for _, database := range glob(root, "io.containerd.snapshotter.v1.*", "metadata.db") {

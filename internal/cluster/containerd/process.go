@@ -14,10 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// findProcesses returns the PIDs of the processes whose command line contains program as a substring and argument as a
-// whole argument.
+// findProcesses returns the PIDs of the processes whose command line contains the text program, and has one argument
+// that equals argument.
 func findProcesses(program, argument string) (pids []int) {
-	files, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, file := range files {
 		args, err := os.ReadFile(file)
 		if err == nil && bytes.Contains(args, []byte(program)) && bytes.Contains(args, []byte("\x00"+argument+"\x00")) {
@@ -39,7 +39,7 @@ func watchExit(ctx context.Context, pid int) <-chan struct{} {
 		return exited
 	}
 
-	go func() { // runs until the process exits or ctx is canceled
+	go func() {
 		defer unix.Close(fd)
 		for ctx.Err() == nil {
 			// A pidfd becomes readable when its process exits. Wake up every 50 ms to check ctx.

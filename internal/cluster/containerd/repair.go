@@ -38,10 +38,10 @@ func (s syncingImageService) PullImage(ctx context.Context, image *cri.ImageSpec
 	return ref, nil
 }
 
-// syncNewLayers syncs new layers to disk. It sets syncedLabel on them only if the last RemoveCorruptImages has
-// succeeded.
+// syncNewLayers flushes newly unpacked layers to disk, and marks them with syncedLabel.
 func (d *Daemon) syncNewLayers(ctx context.Context, all []snapshot) error {
-	if !d.lastLayerCheckSucceeded { // an unlabeled layer may be an old, corrupt one
+	// Until a check has succeeded, an unlabeled layer may be old and corrupt rather than new. Flush, but label nothing.
+	if !d.lastLayerCheckSucceeded {
 		return atomicfile.SyncFilesystem(d.paths.rootDir)
 	}
 
@@ -78,9 +78,10 @@ func (d *Daemon) syncAndLabel(ctx context.Context, layers map[snapshot]layerStat
 	return nil
 }
 
-// RemoveCorruptImages checks the layers of the images in refs, and all layers that may not have been synced to disk. It
-// removes corrupt layers along with their images and containers, so that the next pull unpacks them again, and reports
-// whether it found any. It syncs the intact layers.
+// RemoveCorruptImages removes corrupt layers with their images and containers, so that the next pull unpacks them
+// again. It reports whether it found any.
+//
+// It checks the layers of the images in refs, and all layers without syncedLabel. Intact layers are flushed to disk.
 func (d *Daemon) RemoveCorruptImages(ctx context.Context, refs []string) (found bool, err error) {
 	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {
@@ -127,13 +128,13 @@ func (d *Daemon) checkLayers(
 			intact, err = s.isIntact(ctx, stats)
 		}
 
-		// A layer with missing files counts as damaged. One that containerd has removed (gRPC NotFound) is ignored.
+		// A layer whose files are missing counts as damaged. A layer that containerd has just deleted is skipped.
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			errs = append(errs, ignoreNotFound(err))
 		case !intact:
 			damaged = append(damaged, s)
-			errs = append(errs, s.setSyncedLabel(ctx, "")) // so that the next check finds it if removal fails
+			errs = append(errs, s.setSyncedLabel(ctx, "")) // unlabeled layers are rechecked, in case the removal fails
 		case !s.isSynced():
 			toLabel[s] = stats
 		}
@@ -221,7 +222,7 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 	}
 
 	if err := errors.Join(errs...); err != nil {
-		return err // an image without its layers would never be pulled again
+		return err // keep the layers: an image that stays listed without them would never be pulled again
 	}
 
 	// A writable snapshot has the ID of its container or sandbox as its name.
@@ -250,7 +251,7 @@ func (d *Daemon) removeSnapshots(ctx context.Context, runtime internalapi.Runtim
 // repairAfterPowerLoss removes CNI results, blob records and images that a power loss has corrupted. Errors are only
 // logged, because unaffected pods can still run.
 func (d *Daemon) repairAfterPowerLoss(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout) // the next RemoveCorruptImages does the rest
+	ctx, cancel := context.WithTimeout(ctx, callTimeout) // after a timeout, the next RemoveCorruptImages checks the rest
 	defer cancel()
 
 	resultsErr := d.removeCorruptCNIResults(ctx)
@@ -261,8 +262,8 @@ func (d *Daemon) repairAfterPowerLoss(ctx context.Context) {
 	}
 }
 
-// removeCorruptCNIResults removes the cached CNI results of this instance's sandboxes that are not valid JSON. libcni
-// does not sync these files, and cannot tear down a sandbox whose result is empty.
+// removeCorruptCNIResults deletes the files in which libcni caches the CNI results of this instance's sandboxes, if
+// they are not valid JSON. A power loss can leave such a file empty, and libcni then cannot tear down the sandbox.
 func (d *Daemon) removeCorruptCNIResults(ctx context.Context) error {
 	runtime, images, err := d.ConnectCRI(ctx)
 	if err != nil {
@@ -274,7 +275,7 @@ func (d *Daemon) removeCorruptCNIResults(ctx context.Context) error {
 	sandboxes, err := runtime.ListPodSandbox(ctx, nil)
 	errs := []error{err}
 	for _, s := range sandboxes {
-		for _, file := range glob(cniResultsDir, "*-"+s.Id+"-*") { // NETWORK-ID-INTERFACE
+		for _, file := range glob(cniResultsDir, "*-"+s.Id+"-*") { // files are named NETWORK-SANDBOXID-INTERFACE
 			if data, err := os.ReadFile(file); err == nil && !json.Valid(data) {
 				errs = append(errs, os.Remove(file))
 			}

@@ -29,12 +29,12 @@ func PIDs(cfg Config) []int {
 	return files.shimPIDs()
 }
 
-// shimPIDs returns the PIDs of this instance's shims. It matches the binary name as well as containerd's socket,
-// because a user's containerd client may have the socket in its arguments too.
+// shimPIDs returns the PIDs of this instance's containerd shims, found by the socket path in their arguments. The
+// binary name must match too, because a client such as ctr may be given the same path.
 func (p paths) shimPIDs() []int { return findProcesses("containerd-shim", p.socket) }
 
 // LowerOOMScores protects this process, containerd and its shims from the OOM killer. A containerd that starts later
-// inherits the score. Containers and exec'd commands do not, because runc sets theirs.
+// inherits the protection. Containers do not, because runc sets the score of their processes.
 func LowerOOMScores(cfg Config) error {
 	set := func(pid, score int) error {
 		return os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(score)), 0)
@@ -56,8 +56,8 @@ func LowerOOMScores(cfg Config) error {
 	return err
 }
 
-// RestartIfCrashed starts containerd with its last configuration if it has died and left containers running, so that
-// they can be stopped gracefully. It must not be called while a Daemon supervises containerd.
+// RestartIfCrashed restarts a containerd that has died while its containers still run, so that they can be stopped
+// gracefully. It reuses the last config.toml. It must not be called while a Daemon supervises containerd.
 func RestartIfCrashed(ctx context.Context, cfg Config) error {
 	files := cfg.filePaths()
 	if files.runningPID() != 0 || len(files.shimPIDs()) == 0 {

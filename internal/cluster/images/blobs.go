@@ -83,9 +83,10 @@ func (b blobDir) putBytes(ctx context.Context, data []byte, mediaType types.Medi
 	return v1.Descriptor{MediaType: mediaType, Digest: h, Size: n}, b.putBlob(ctx, h, bytes.NewReader(data))
 }
 
-// reachableFrom returns the given descriptors and all blobs that they refer to, directly or indirectly, each once. It
-// skips missing blobs, because an archive may contain a multi-platform index but the image of only one platform. A
-// manifest that cannot be parsed is treated as having no children, so that one bad image does not block the others.
+// reachableFrom returns the given descriptors and all blobs that they refer to, directly or indirectly, each once.
+//
+// Missing blobs are skipped, because a multi-platform image is often stored for only one platform. The children of an
+// invalid manifest are skipped too, so that one bad image does not block the others.
 func (b blobDir) reachableFrom(queue []v1.Descriptor) (reachable []v1.Descriptor, err error) {
 	seen := map[v1.Hash]bool{}
 	for len(queue) > 0 {

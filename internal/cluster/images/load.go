@@ -229,10 +229,10 @@ func (s *Store) importOCIBlobs(ctx context.Context, file string) (*v1.IndexManif
 	return index, nil
 }
 
-// checkBlobsPresent returns an error if a blob of an image is missing. An index needs only one complete image, because
-// archives often contain a multi-platform index but the image of only one platform.
+// checkBlobsPresent returns an error if a blob of an image is missing. For a multi-platform index, one complete
+// platform is enough, because archives often contain no more.
 func (s *Store) checkBlobsPresent(desc v1.Descriptor) error {
-	// A blob with URLs is downloaded from there, and need not be in the archive.
+	// A foreign layer, which has its own download URLs, need not be in the archive.
 	if !s.blobs.hasBlob(desc.Digest) && len(desc.URLs) == 0 {
 		return fmt.Errorf("the image is incomplete: blobs/%s/%s is missing", desc.Digest.Algorithm, desc.Digest.Hex)
 	}
@@ -250,7 +250,7 @@ func (s *Store) checkBlobsPresent(desc v1.Descriptor) error {
 		return fmt.Errorf("read the manifest %s: %w", desc.Digest, err)
 	}
 
-	// An index is complete with its first complete image. An image is incomplete with its first missing part.
+	// An index needs any one of its parts, whereas an image needs all of them.
 	isIndex := desc.MediaType.IsIndex()
 	for _, part := range parts {
 		err = s.checkBlobsPresent(part)

@@ -42,8 +42,7 @@ func PublishRegistryHost(ctx context.Context, client kubernetes.Interface, infor
 	return nil
 }
 
-// ownsRegistryConfigMap waits for the informer to sync, and reports whether the registry ConfigMap exists and is managed
-// by minato.
+// ownsRegistryConfigMap waits for the informer to sync, and reports whether minato manages the registry ConfigMap.
 func ownsRegistryConfigMap(ctx context.Context, informer coreinformers.ConfigMapInformer) bool {
 	if !cache.WaitForCacheSync(ctx.Done(), informer.Informer().HasSynced) {
 		return false

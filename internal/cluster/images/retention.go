@@ -18,7 +18,7 @@ func (s *Store) PinnedRefs() (map[string]bool, error) {
 	newestByRepository := map[string]string{}
 	for _, desc := range index.Manifests { // ordered by the time of tagging, oldest first
 		ref := desc.Annotations[refAnnotation]
-		if strings.HasPrefix(ref, "localhost:") { // a pushed image, see Registry.Host
+		if strings.HasPrefix(ref, "localhost:") { // only pushed images have this prefix; see Registry.Host
 			image := Image{Ref: ref, Digest: desc.Digest.String()}
 			repository, _, _ := strings.Cut(image.DigestRef(), "@")
 			delete(pinned, newestByRepository[repository]) // unpin the previous push

@@ -39,8 +39,8 @@ func (s *Store) newUpload() (id string, err error) {
 	return filepath.Base(f.Name()), f.Close()
 }
 
-// removeAbandonedUploads removes the expired files of interrupted pushes. It only logs errors, because the next Open
-// removes these files too.
+// removeAbandonedUploads removes the files of pushes that have been idle for uploadTTL. Errors are only logged, because
+// the files are also removed when the store is next opened.
 func (s *Store) removeAbandonedUploads() {
 	entries, err := os.ReadDir(string(s.pendingBlobs))
 	for _, entry := range entries {
@@ -123,8 +123,8 @@ func (s *Store) finishUpload(ctx context.Context, id, digest string) error {
 	return err
 }
 
-// openBlob opens a stored or pending blob. Pending blobs must be visible too: clients check for each blob before they
-// upload it, and Docker checks again afterwards.
+// openBlob opens a blob of a stored image, or an uploaded blob whose manifest has not arrived yet. Docker needs the
+// latter, because it checks for each blob again after uploading it.
 func (s *Store) openBlob(digest string) (*os.File, error) {
 	h, err := v1.NewHash(digest)
 	if err != nil || h.Algorithm != "sha256" {
@@ -133,7 +133,7 @@ func (s *Store) openBlob(digest string) (*os.File, error) {
 
 	// Blobs only ever move from pendingBlobs to blobs, so checking in this order cannot miss one.
 	if f, err := os.Open(s.pendingBlobs.blobPath(h)); err == nil {
-		// The client now relies on this blob, so restart its uploadTTL. An error means that it has already moved.
+		// The client will skip uploading this blob, so keep it from expiring. This fails only if it has moved to s.blobs.
 		_ = os.Chtimes(f.Name(), time.Time{}, time.Now())
 		return f, nil
 	}
@@ -163,7 +163,7 @@ func (s *Store) addPushedImage(
 
 	// Check before moving anything: a rejected manifest must leave the pending blobs for the client's next attempt.
 	for _, part := range children {
-		// A blob with URLs is downloaded from there, and an index may lack manifests.
+		// Foreign layers have their own download URLs, and an index may list platforms that were not pushed.
 		isOptional := isManifest(part) || len(part.URLs) > 0
 		if !isOptional && !s.pendingBlobs.hasBlob(part.Digest) && !s.blobs.hasBlob(part.Digest) {
 			return Image{}, fmt.Errorf("%w: %s", errManifestBlobUnknown, part.Digest)
@@ -178,7 +178,7 @@ func (s *Store) addPushedImage(
 		return Image{}, fmt.Errorf("%w: the manifest is %s, not %s", errDigestInvalid, desc.Digest, digest)
 	}
 
-	// A blob that is not pending is already in the store, or optional.
+	// Move the uploaded blobs into the store. A missing file is fine: the blob is already stored, or optional.
 	for _, part := range children {
 		err := os.Rename(s.pendingBlobs.blobPath(part.Digest), s.blobs.blobPath(part.Digest))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {

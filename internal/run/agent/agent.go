@@ -61,7 +61,7 @@ type Config struct {
 	Kubeconfig string   // empty: the service account of the pod in which the agent runs
 	APIServers []string // host:port pairs, used until the agent learns the servers from the cluster
 	NodeName   string
-	StateDir   string // outlives the agent; all agents on a node must share it
+	StateDir   string // survives restarts; an old and a new agent on a node must use the same one
 	Workload   WorkloadConfig
 	Components Components
 	// ComponentsExplicit is true if the user chose Components. Otherwise, components that lack RBAC permissions are
@@ -73,25 +73,25 @@ type Config struct {
 	MetalLBMetrics       bool // also export metrics under MetalLB's names
 	// HeartbeatKeyFile contains the key shared by all agents. Without a key, the agent sends no heartbeats.
 	HeartbeatKeyFile string
-	// ControllerDir contains the files of package agentsecret. If it is set, the controller does the cluster-wide work
-	// instead of an elected agent.
+	// ControllerDir is where the controller's Secret is mounted; see package agentsecret. If it is set, the controller pod
+	// does the cluster-wide work, and the agents elect no leader.
 	ControllerDir  string
 	AgentNamespace string // namespace of the Service and Lease that track live agents and nodes
 	model.IngressPolicy
 	Ingress          route.Settings
 	EnableGatewayAPI bool       // the ingress component also serves the GatewayClass minato
 	MetricsAddr      netip.Addr // address to serve /metrics on
-	HealthPort       uint16     // 0: model.HealthPort
+	HealthPort       uint16     // 0 means model.HealthPort
 	Log              *slog.Logger
 
-	KeepDeadConnections bool // see drain.NewTimers
+	KeepDeadConnections bool // do not reset the connections to pods on a dead node
 
-	// LocalhostExplicit and MetricsAddrExplicit mark Proxy.LocalhostNodePorts and MetricsAddr as set by flags, so that
-	// kube-proxy's configuration does not override them.
+	// These fields are true if a flag has set Proxy.LocalhostNodePorts or MetricsAddr, respectively. kube-proxy's
+	// configuration then does not override the value.
 	LocalhostExplicit, MetricsAddrExplicit bool
 
 	kubeProxy          kubeProxyConfig
-	isStateDirReadOnly bool // StateDir is not writable
+	isStateDirReadOnly bool
 	hasRestarted       bool // a previous run ended with a restartError
 	controlServer      *podcontrol.Server
 }
@@ -102,7 +102,7 @@ type agent struct {
 	snapshotBuilder *source.Builder
 	statusBoard     *status.Board
 	sockets         *handover.Set
-	connLimits      *connlimit.Limits // limits the connections accepted on sockets
+	connLimits      *connlimit.Limits
 	*lifecycle.Process
 
 	apiServers         kube.APIServers
@@ -111,10 +111,10 @@ type agent struct {
 	serviceRanges      serviceRanges
 	nodeWatch          *nodeWatchScope
 	api                statuswriter.API
-	eventRecorder      *statuswriter.EventRecorder // records this node's Events
-	dns                *node.DNS                   // nil if the dns component is disabled
-	heartbeat          *heartbeat.Heartbeat        // nil without a key
-	heartbeatSource    apply.Source                // provides snapshots that include heartbeat state
+	eventRecorder      *statuswriter.EventRecorder
+	dns                *node.DNS            // nil if the dns component is disabled
+	heartbeat          *heartbeat.Heartbeat // nil without a key
+	heartbeatSource    apply.Source         // provides snapshots that include heartbeat state
 	serviceLayer       *node.Node
 	isLeader           atomic.Bool
 	ingressPorts       atomic.Pointer[route.Ports] // as last seen by onIngressPortsChange
@@ -127,7 +127,8 @@ func (a *agent) start() (err error) {
 		return errors.New("agents with the components dns or ingress elect their own leader; leave out --controller-dir")
 	}
 
-	// Set up the API client. No Service or Service range may capture the address of a server that it connects to.
+	// Set up the API client. The address of every API server that it dials is protected, so that no Service rule can
+	// redirect or drop the agent's own connections.
 	a.apiServers.Log = a.Log
 	a.apiServers.ExtraServers = agentsecret.Dir(a.ControllerDir).ReadAPIServers
 	a.apiServers.OnConnect = func(addr netip.AddrPort) {
@@ -166,8 +167,8 @@ func (a *agent) start() (err error) {
 	}
 
 	components := a.Components
-	// An agent that runs only the proxy reads the node's addresses from snapshots. The other components and the heartbeats
-	// need the addresses at startup, and need to watch all Nodes.
+	// Heartbeats and all components except the proxy need this node's addresses at startup, and a watch on all Nodes. The
+	// proxy alone needs neither, because it reads the addresses from each snapshot.
 	needsAddrs := components != Components{Proxy: true} || heartbeatKey != nil
 	a.nodeWatch = newNodeWatchScope(a.api, !needsAddrs)
 	if err := a.startServiceRangeWatch(); err != nil {
@@ -336,7 +337,7 @@ func (a *agent) onIngressPortsChange() {
 		return
 	}
 
-	// Warn only if the proxy has just moved to fallback ports. Zero ports mean that it does not listen.
+	// Warn only when the proxy switches to its fallback ports. The zero Ports value means that it is not listening.
 	previous := a.ingressPorts.Swap(&ports)
 	unchanged := previous != nil && *previous == ports // only a Gateway's port has changed
 	if ports == (route.Ports{}) || ports == route.DefaultPorts || unchanged {
@@ -349,8 +350,8 @@ func (a *agent) onIngressPortsChange() {
 	a.recordWarning(statuswriter.ProxyService, "PortTaken", text)
 }
 
-// awaitFirstApply waits for the first attempt to program the kernel, restores the normal GC settings, and then waits
-// for the HTTP proxy to take over its ports. It gives up after a minute, because the API server may be unreachable.
+// awaitFirstApply waits until the agent has tried to program the kernel and the HTTP proxy has chosen its ports. It
+// calls restoreGC between these two waits. It gives up after a minute, because the API server may be unreachable.
 func (a *agent) awaitFirstApply(restoreGC func()) {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
@@ -394,8 +395,8 @@ func run(ctx context.Context, cfg Config) (replaced bool, err error) {
 	}
 
 	cfg.Log.Info("minato-agent runs", "node", cfg.NodeName, "components", a.Components)
-	// An old agent keeps serving until NotifyReady, so let it serve until this one has tried to program the kernel.
-	// Without an old agent, do not wait: this agent may never sync, and must be able to hand over to one that can.
+	// NotifyReady makes the old agent stop serving, so first wait until this agent has tried to program the kernel.
+	// Without an old agent, skip the wait: an agent that cannot sync must still be able to hand over to a newer one.
 	if sockets.HasPredecessor() {
 		a.awaitFirstApply(restoreGC)
 	}

@@ -31,7 +31,7 @@ type component struct {
 	enabled *bool
 }
 
-// namedFields lists the components in the order that String writes.
+// namedFields pairs each field with its command-line name, in the order used by String.
 func (c *Components) namedFields() []component {
 	return []component{
 		{name: "proxy", enabled: &c.Proxy},

@@ -17,7 +17,7 @@ func (a *agent) baseProcessState() podcontrol.Process {
 	}
 }
 
-// reportWaiting tells the control socket that the agent does not serve its node yet. Another agent may still do so.
+// reportWaiting makes the control socket report that this agent is not serving its node yet.
 func (a *agent) reportWaiting() { a.controlServer.SetProcess(a.baseProcessState()) }
 
 // reportServing exposes the node's state on the control socket until the agent stops or hands the node over.

@@ -19,7 +19,7 @@ import (
 // settings. The kernel rules stay in place during the restart.
 type restartError struct {
 	components *Components     // nil keeps the current components
-	kubeProxy  kubeProxyConfig // if zero, the next run reads it again
+	kubeProxy  kubeProxyConfig // if zero, the next run reads kube-proxy's configuration again
 }
 
 func (restartError) Error() string { return "the agent starts again" }
@@ -28,8 +28,8 @@ func (restartError) Error() string { return "the agent starts again" }
 // Health checks go unanswered during these waits.
 const nodeLookupTimeout = 2 * time.Second
 
-// lookupLocalNode returns the local Node for the components that listen on its addresses. The result contains only
-// addresses that are assigned to this machine, and none if the Node is unknown.
+// lookupLocalNode returns this agent's Node, with only those addresses that are assigned to a local interface and can
+// be listened on. If the Node is unknown, the result has no addresses.
 func (a *agent) lookupLocalNode() (model.Node, error) {
 	self := model.Node{Name: a.NodeName}
 	// Before the initial sync, use the previous agent's addresses instead of waiting for the API server.
@@ -45,7 +45,7 @@ func (a *agent) lookupLocalNode() (model.Node, error) {
 	a.awaitClusterSynced(ctx)
 	s := a.snapshotBuilder.Current()
 	n := s.NodeByName(a.NodeName)
-	// The initial sync of a large cluster takes longer, so read the Node directly.
+	// In a large cluster, the initial sync takes longer than nodeLookupTimeout. Get the single Node from the API instead.
 	if !s.Complete {
 		ctx, cancel := context.WithTimeout(a.Context(), nodeLookupTimeout)
 		defer cancel()
@@ -65,8 +65,8 @@ func (a *agent) hasUsableSavedAddrs() bool {
 	return len(a.savedState.Addrs) > 0 && slices.Equal(locallyAssignedAddrs(a.savedState.Addrs), a.savedState.Addrs)
 }
 
-// locallyAssignedAddrs returns the Node addresses that are assigned to this machine. It returns nil if the first address is
-// missing, because other agents identify the node by it.
+// locallyAssignedAddrs returns the Node addresses that are assigned to this machine. It returns nil if the first
+// address is missing, because other agents identify the node by it.
 func locallyAssignedAddrs(addrs []netip.Addr) []netip.Addr {
 	hostAddrs, _ := netns.HostAddrs()
 	if len(addrs) == 0 || !slices.Contains(hostAddrs, addrs[0]) {
@@ -75,15 +75,14 @@ func locallyAssignedAddrs(addrs []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return !slices.Contains(hostAddrs, a) })
 }
 
-// fallbackNodeAddrs returns the addresses that the load balancer uses when the machine has none of its Node's
-// addresses. The load balancer must still run then, because the other agents expect this one to announce its share of
-// the load balancer IPs.
+// fallbackNodeAddrs returns the host addresses that the load balancer uses if none of the Node's addresses is assigned
+// locally. The load balancer cannot just wait, because the other agents expect this node to announce some of the IPs.
 func fallbackNodeAddrs() []netip.Addr {
 	return slices.DeleteFunc(hostSubnetAddrs(), netip.Addr.IsLoopback)
 }
 
 // watchNodeAddrs warns if the local Node does not exist or its addresses are not assigned to this machine. If
-// needsAddrs is set, it restarts the agent as soon as the machine has more of these addresses than addrsInUse.
+// needsAddrs is set, it also restarts the agent when a missing address appears, so that the components listen on it.
 func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse []netip.Addr) error {
 	if needsAddrs && len(addrsInUse) == 0 {
 		a.Log.Warn("the node's addresses are not known yet; dns, ingress and heartbeats wait for them",
@@ -129,12 +128,12 @@ func (a *agent) watchNodeAddrs(ctx context.Context, needsAddrs bool, addrsInUse 
 	}
 }
 
-// disableForbiddenComponents restarts the agent without the components whose objects it is not allowed to read. As a result,
-// kube-proxy's RBAC permissions are enough unless the administrator explicitly enables more components.
+// disableForbiddenComponents restarts the agent without the components that lack RBAC permissions. This lets the agent
+// run with kube-proxy's permissions alone.
 func (a *agent) disableForbiddenComponents(ctx context.Context, enabled Components) error {
 	poolNamespace := a.LoadBalancerDefaults.Namespace()
 	kinds, err := kube.AllowedKinds(ctx, a.api.Client, poolNamespace)
-	for err != nil { // the client logs the error
+	for err != nil {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -165,7 +164,7 @@ func (c Config) checkStateDir() error {
 		return err
 	}
 
-	probe, err := os.CreateTemp(c.StateDir, "probe") // another agent may do the same now
+	probe, err := os.CreateTemp(c.StateDir, "probe") // a unique name, because another agent may be probing too
 	if err != nil {
 		return err
 	}

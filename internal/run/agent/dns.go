@@ -14,11 +14,11 @@ import (
 type DNSConfig struct {
 	Domain         string         // the cluster domain
 	Port           uint16         // listen port on the node; the targetPort of Service kube-system/kube-dns
-	AllowedClients []netip.Prefix // may query in addition to nodes and pods; defaults to privateRanges
+	AllowedClients []netip.Prefix // clients allowed besides nodes and pods; defaults to privateRanges
 }
 
-// privateRanges are the ranges that are not routed on the Internet (RFC 6890). They include 100.64.0.0/10,
-// 198.18.0.0/15 and 240.0.0.0/4, which are reserved for other purposes, because some clusters use them for pods.
+// privateRanges returns the ranges that are not routed on the Internet (RFC 6890). The reserved ranges 100.64.0.0/10,
+// 198.18.0.0/15 and 240.0.0.0/4 are included, because some clusters use them for pods.
 func privateRanges() (ranges []netip.Prefix) {
 	cidrs := []string{
 		"10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "169.254.0.0/16", "fc00::/7", "fe80::/10",
@@ -30,8 +30,8 @@ func privateRanges() (ranges []netip.Prefix) {
 	return ranges
 }
 
-// reserveDNSPort prevents Services from using the DNS port on node addresses, where queries from nodes without an agent
-// arrive.
+// reserveDNSPort keeps Services from using the agent's DNS port on node addresses. Nodes without an agent send their
+// queries to that port.
 func (a *agent) reserveDNSPort(b *source.Batch) {
 	for _, p := range []model.Protocol{model.UDP, model.TCP} {
 		b.Restrictions.SystemPorts = append(b.Restrictions.SystemPorts,
@@ -45,7 +45,7 @@ func (a *agent) startDNS(self model.Node) (err error) {
 	if len(clients) == 0 {
 		clients = privateRanges()
 	}
-	if s := a.Proxy.Settings; s != nil { // pods may send queries before the initial sync
+	if s := a.Proxy.Settings; s != nil { // allow the pod ranges, because pods may query before the initial sync
 		clients = slices.Concat(clients, s.ClusterCIDRs)
 	}
 

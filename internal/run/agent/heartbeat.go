@@ -78,10 +78,10 @@ func (a *agent) startHeartbeats(self model.Node, key []byte) apply.Source {
 		})
 	}
 
-	// Use Serve, so that heartbeats continue until the next agent on this node sends its own.
+	// Serve, unlike Run, keeps the heartbeats going during a handover, until the new agent sends its own.
 	a.Serve("heartbeats", func(ctx context.Context) error {
-		// Send no heartbeats until the initial sync is complete. The closed port tells the other agents that this one cannot
-		// announce addresses yet.
+		// Keep the heartbeat port closed until the initial sync is complete. The other agents then know that this node cannot
+		// announce load balancer addresses yet.
 		a.initialSync.awaitComplete(ctx)
 		if err := a.heartbeat.Run(ctx); err != nil {
 			a.Log.Warn("there are no heartbeats", "error", err)
@@ -105,8 +105,8 @@ func (a *agent) awaitClusterSynced(ctx context.Context) {
 	}
 }
 
-// newHeartbeatMemberLister returns a function that lists the heartbeat members. The list is nil if the cluster has more than
-// model.MaxHeartbeatNodes nodes. The function runs for every heartbeat, so it caches the list per snapshot.
+// newHeartbeatMemberLister returns a function that lists the nodes to exchange heartbeats with, or nil if there are
+// more than model.MaxHeartbeatNodes. The function is called for every heartbeat, so it caches the list per snapshot.
 func (a *agent) newHeartbeatMemberLister() func() []heartbeat.Member {
 	type cachedList struct {
 		snapshot *model.Snapshot

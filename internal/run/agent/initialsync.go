@@ -11,21 +11,20 @@ import (
 	"minato/internal/source/kube"
 )
 
-// initialSyncState tracks whether the agent has read all the objects that its components need. Only then may it take over from
-// another agent, send heartbeats and pass its probes.
+// initialSyncState tracks whether the agent has read all the objects that its components need. Only then may it take
+// over from another agent, send heartbeats and pass its probes.
 //
-// Once complete, the sync stays complete even if the API server fails, because the last known state still applies.
-// Otherwise all agents in the cluster would fail at once.
+// A completed sync stays complete. Otherwise an API server outage would make all agents fail their probes at once.
 type initialSyncState struct {
 	snapshotBuilder *source.Builder
 	apiErrors       *kube.APIErrors
 	components      Components
 	nodeName        string
-	startedAt       time.Time // when the agent started to sync
-	hasSavedState   bool      // an earlier agent on this node has reached the API
+	startedAt       time.Time
+	hasSavedState   bool // an earlier agent has saved this node's addresses to disk
 
 	complete            atomic.Bool
-	isOtherAgentServing atomic.Bool // another agent serves the node
+	isOtherAgentServing atomic.Bool
 }
 
 // checkComplete returns nil if the initial sync is complete, or else an error that explains what is missing and why.
@@ -75,14 +74,13 @@ func (s *initialSyncState) awaitComplete(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-time.After(pollInterval): // a newly granted permission may not change the snapshot
+		case <-time.After(pollInterval): // also poll, because an RBAC fix may not change the snapshot
 		}
 	}
 }
 
-// watchInitialSync initializes a.initialSync, and records a warning Event at most once a minute while the sync is
-// stuck. An unreachable API server causes no Event unless an old agent awaits replacement, because the client already
-// logs that.
+// watchInitialSync sets up a.initialSync, and records an AgentNotReady Event at most once a minute while the sync is
+// stuck. If the API server is merely unreachable, the Event is recorded only when that blocks a rolling update.
 func (a *agent) watchInitialSync() {
 	s := &a.initialSync
 	s.snapshotBuilder = a.snapshotBuilder
@@ -100,7 +98,7 @@ func (a *agent) watchInitialSync() {
 
 			err := s.checkComplete()
 			switch {
-			case err == nil || ctx.Err() != nil: // done, but returning early would stop the agent
+			case err == nil || ctx.Err() != nil: // nothing left to report; block, because returning would stop the agent
 				<-ctx.Done()
 				return nil
 			case s.isOtherAgentServing.Load() && s.isStuck(wait):
@@ -110,13 +108,13 @@ func (a *agent) watchInitialSync() {
 			default: // the sync is only slow, so check again with a longer wait
 				continue
 			}
-			wait = time.Minute // delays the next Event
+			wait = time.Minute // an Event was just recorded, so wait a minute before the next one
 		}
 	})
 }
 
-// isStuck reports whether an incomplete sync is stuck rather than slow: the API server rejects requests, something is
-// still missing from a complete snapshot, or the last wait has reached its maximum of a minute.
+// isStuck reports whether an incomplete sync is stuck rather than slow. It is stuck if the API server rejects requests,
+// if Services and Nodes have synced but something else has not, or if the last wait took a full minute.
 func (s *initialSyncState) isStuck(waited time.Duration) bool {
 	return s.apiErrors.Err() != nil || s.snapshotBuilder.Current().Complete || waited == time.Minute
 }

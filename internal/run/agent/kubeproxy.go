@@ -20,7 +20,7 @@ import (
 // kubeProxyConfig holds kube-proxy's configuration, which provides defaults for the agent's flags.
 type kubeProxyConfig struct {
 	text        string // empty if there is no configuration
-	isConfirmed bool   // the API server has answered; otherwise text is the previous agent's copy
+	isConfirmed bool   // the API server has answered; until then, text comes from the copy on disk
 }
 
 func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, "kube-proxy.yaml") }
@@ -29,12 +29,12 @@ func (c Config) kubeProxyConfigFile() string { return filepath.Join(c.StateDir, 
 // confirmKubeProxyConfig handles a later answer.
 func (a *agent) applyKubeProxyDefaults() {
 	if !a.Components.Proxy {
-		a.kubeProxy.isConfirmed = true // without the proxy, confirmKubeProxyConfig has nothing to wait for
+		a.kubeProxy.isConfirmed = true // so that confirmKubeProxyConfig returns at once
 		return
 	}
 
-	// Start from the previous agent's copy, and replace it if the API server answers in time. After a restart in the same
-	// process, the configuration may be confirmed already.
+	// Use the copy on disk, unless the API server answers in time. Skip both if the agent has just restarted itself with a
+	// confirmed configuration.
 	if !a.kubeProxy.isConfirmed {
 		text, err := os.ReadFile(a.kubeProxyConfigFile())
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !a.isStateDirReadOnly {
@@ -43,7 +43,7 @@ func (a *agent) applyKubeProxyDefaults() {
 		a.kubeProxy.text = string(text)
 
 		ctx, cancel := context.WithCancel(a.Context())
-		defer time.AfterFunc(time.Second, cancel).Stop() // unlike a deadline, canceling is not logged as an API failure
+		defer time.AfterFunc(time.Second, cancel).Stop() // the client would log a deadline as an API failure
 		a.kubeProxy = a.refreshKubeProxyConfig(ctx)
 		cancel()
 	}
@@ -69,8 +69,8 @@ func (a *agent) applyKubeProxyDefaults() {
 	}
 }
 
-// readKubeProxyConfig reads kube-proxy's ConfigMap, falling back to the Node annotation that k3s sets. Version-specific
-// defaults follow the kubelet's version, because a stopped kube-proxy is never upgraded.
+// readKubeProxyConfig reads kube-proxy's ConfigMap, falling back to the Node annotation that k3s sets. It fills in the
+// defaults of the kubelet's Kubernetes version, because a replaced kube-proxy no longer follows cluster upgrades.
 func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 	text, err := kube.KubeProxyConfig(ctx, a.api.Client)
 	if err != nil {
@@ -82,9 +82,8 @@ func (a *agent) readKubeProxyConfig(ctx context.Context) (string, error) {
 	return kubeproxy.AddVersionDefaults(text, n.Status.NodeInfo.KubeletVersion), err
 }
 
-// refreshKubeProxyConfig fetches kube-proxy's configuration. If that is missing, unreadable or invalid, it returns the
-// current configuration as confirmed. After any other error, it returns the current one as it is, so that the caller
-// can retry.
+// refreshKubeProxyConfig fetches kube-proxy's configuration from the API. If the configuration is missing, unreadable
+// or invalid, the previous text is kept. The result is left unconfirmed only after an error that is worth a retry.
 func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
 	unchanged := kubeProxyConfig{text: a.kubeProxy.text, isConfirmed: true}
 	text, err := a.readKubeProxyConfig(ctx)
@@ -93,7 +92,7 @@ func (a *agent) refreshKubeProxyConfig(ctx context.Context) kubeProxyConfig {
 		a.Log.Warn("the flags get no new defaults from kube-proxy", "error", err)
 		return unchanged
 	case err != nil:
-		return a.kubeProxy // the client logs the error
+		return a.kubeProxy // the API client has already logged err
 	case text == "":
 		return unchanged
 	}
@@ -143,8 +142,8 @@ func (a *agent) saveKubeProxyConfig() {
 	}
 }
 
-// watchKubeProxyLeftovers warns if kube-proxy has stopped but left its rules behind. Those rules keep sending connections to
-// endpoints that may be long gone.
+// watchKubeProxyLeftovers warns if kube-proxy has stopped but left its rules behind. Those rules keep sending
+// connections to endpoints that may be long gone.
 func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 	const (
 		shortInterval = 5 * time.Second // longer than a restart of kube-proxy
@@ -179,7 +178,8 @@ func (a *agent) watchKubeProxyLeftovers(ctx context.Context) error {
 		case !suspected:
 			suspected = true
 			wait = shortInterval
-		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName): // kube-proxy may run without opening its ports
+		// Look for the pod too, because kube-proxy may be running without the ports that DetectRunning probes.
+		case !warned && !kube.HasKubeProxyPod(ctx, a.api.Client, a.NodeName):
 			warned = true
 			a.api.RecordNodeWarning(a.NodeName, "KubeProxyLeftovers", fmt.Sprintf("kube-proxy no longer answers on this node, "+
 				"and has left rules that send connections to outdated endpoints (%s); remove them with "+

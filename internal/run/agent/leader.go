@@ -10,7 +10,8 @@ import (
 	"minato/internal/statuswriter/leader"
 )
 
-// startLeaderElection joins the leader election if an enabled component has cluster-wide work and no controller does that work.
+// startLeaderElection joins the election of the agent that does the cluster-wide work. It does nothing if the
+// controller pod does that work, or if only the proxy is enabled.
 func (a *agent) startLeaderElection() {
 	hasLeaderWork := a.Components.DNS || a.Components.LoadBalancer || a.Components.Ingress
 	if a.ControllerDir != "" || !hasLeaderWork {
@@ -26,15 +27,15 @@ func (a *agent) startLeaderElection() {
 	a.Run("leader election", func(ctx context.Context) error { return election.Run(ctx, a.runAsLeader) })
 }
 
-// leaderCandidateCount estimates the number of candidates in the leader election, or returns 0 if this agent is not one. An
-// agent that has not synced is no candidate: it could do no work, and does not know the cluster's size.
+// leaderCandidateCount estimates the number of candidates in the leader election, or returns 0 if this agent is not
+// one. An agent that has not synced is no candidate: it could do no work, and does not know the cluster's size.
 func (a *agent) leaderCandidateCount() int {
 	s := a.snapshotBuilder.Current()
 	if !s.Complete || !s.IsLeaderCandidate(a.NodeName) {
 		return 0
 	}
 	if s.AgentsKnown() {
-		return 1 // only a few agents are candidates then, so their exact number does not matter
+		return 1 // knowing the live agents, the snapshot picks only a few candidates, so a rough count is enough
 	}
 	return countNodes(s)
 }
@@ -69,7 +70,12 @@ func (a *agent) runAsLeader(ctx context.Context) {
 	a.isLeader.Store(true)
 	defer a.isLeader.Store(false)
 
-	alloc := allocator.Allocator{API: a.api, Builder: a.snapshotBuilder, HeartbeatSource: a.heartbeatSource, NodeName: a.NodeName}
+	alloc := allocator.Allocator{
+		API:             a.api,
+		Builder:         a.snapshotBuilder,
+		HeartbeatSource: a.heartbeatSource,
+		NodeName:        a.NodeName,
+	}
 	if a.Components.LoadBalancer {
 		alloc.Pools = &a.LoadBalancerDefaults
 	}

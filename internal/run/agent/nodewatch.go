@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// maxSmallClusterNodes is the cluster size up to which watching all Nodes is cheap enough to always do.
+	// maxSmallClusterNodes is the largest cluster in which the agent always watches all Nodes, because that is cheap.
 	maxSmallClusterNodes = 100
 	// nodeListTimeout keeps an unresponsive API server from delaying startup.
 	nodeListTimeout = 20 * time.Second
 )
 
-// nodeWatchScope decides whether a proxy-only agent can watch just its own Node, as kube-proxy does. Other Nodes are
-// needed only to validate Service ranges. In a large cluster, listing them once per new range is enough.
+// nodeWatchScope decides whether a proxy-only agent can watch just its own Node, as kube-proxy does. The agent needs
+// other Nodes only to check that no Service range overlaps them. In a large cluster, one list per new range does that.
 type nodeWatchScope struct {
 	api            statuswriter.API
 	allNodesNeeded chan struct{} // closed when the agent needs all Nodes
@@ -34,8 +34,8 @@ func newNodeWatchScope(api statuswriter.API, localOnly bool) *nodeWatchScope {
 	return &nodeWatchScope{api: api, allNodesNeeded: make(chan struct{}), watchesLocalNodeOnly: localOnly}
 }
 
-// canWatchLocalOnly reports whether watching the local Node is still enough, given these Service ranges. It lists all
-// Nodes if a range is new. When the answer changes to false, it closes allNodesNeeded, and the answer stays false.
+// canWatchLocalOnly reports whether the agent can keep watching only its own Node. It lists all Nodes once to check
+// each new Service range. The first false result closes allNodesNeeded, and is permanent.
 func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.Prefix) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *nodeWatchScope) canWatchLocalOnly(ctx context.Context, ranges []netip.P
 		return rangesOverlapNode(ranges, n)
 	})
 	s.watchesLocalNodeOnly = err == nil && total > maxSmallClusterNodes && overlapping == 0
-	if !s.watchesLocalNodeOnly { // err is not logged, because the watch reports its own errors
+	if !s.watchesLocalNodeOnly { // err needs no logging, because the Node watch logs its own errors
 		close(s.allNodesNeeded)
 	}
 

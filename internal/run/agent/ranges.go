@@ -15,11 +15,11 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// serviceRanges decides which Service ranges the data plane guards. The candidates come from --service-cidr and from
-// ServiceCIDR objects.
+// serviceRanges validates the Service ranges from --service-cidr and from ServiceCIDR objects, and passes the valid
+// ones to the data plane.
 //
-// The data plane drops new connections to unallocated addresses in a guarded range. A range is therefore refused for as
-// long as it contains a node, a pod or an API server. Services in a refused range still work.
+// The data plane drops new connections to unallocated addresses in these ranges. A range is therefore refused while it
+// contains a node, a pod or an API server. Services in a refused range still work.
 type serviceRanges struct {
 	flagRanges  []netip.Prefix
 	writeRanges func([]netip.Prefix) error // passes the accepted ranges to the data plane
@@ -29,13 +29,13 @@ type serviceRanges struct {
 	rangesByServiceCIDR map[string][]netip.Prefix
 	dialedAPIServers    []netip.Addr
 	snapshot            *model.Snapshot // nil until the data plane gets its first snapshot
-	lastWriteSucceeded  bool            // the last call of writeRanges succeeded
+	lastWriteSucceeded  bool
 	acceptedRanges      []netip.Prefix
 	refusedRanges       map[netip.Prefix]bool
 }
 
-// update calls change under the lock; change reports whether it modified the inputs. If it did, or if the last write
-// failed, update checks all candidate ranges again and passes the accepted ones to the data plane.
+// update calls change with r.mu held. If change returns true, or the last write failed, update validates all ranges
+// again and passes the accepted ones to the data plane.
 func (r *serviceRanges) update(change func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,10 +76,10 @@ func (r *serviceRanges) update(change func() bool) {
 	}
 }
 
-// findConflict describes an API server, node address, pod range or host address that guarding p would cut off. It
+// findConflict describes the API server, node address, pod range or host address that lies in the Service range p. It
 // returns "" if there is none.
 func (r *serviceRanges) findConflict(p netip.Prefix, hostAddrs []netip.Addr) string {
-	// If the agent dials the API through its ClusterIP, that address is no conflict. Check the endpoints behind it.
+	// The API server's ClusterIP belongs in a Service range, so it is no conflict. Check its endpoints instead.
 	servers := r.dialedAPIServers
 	if api := r.snapshot.Service(model.APIService); api != nil {
 		servers = slices.DeleteFunc(slices.Clone(servers),
@@ -123,8 +123,7 @@ func (r *serviceRanges) setSnapshot(s *model.Snapshot) {
 	})
 }
 
-// overlapsNode reports whether any candidate range overlaps the addresses or pod CIDRs of n, which may be nil. Only a
-// change to such a node makes it necessary to check the whole cluster again.
+// overlapsNode reports whether any configured Service range overlaps the addresses or pod CIDRs of n, which may be nil.
 func (r *serviceRanges) overlapsNode(n *model.Node) bool {
 	return n != nil && (rangesOverlapNode(r.flagRanges, n) || rangesOverlapNode(flattenRanges(r.rangesByServiceCIDR), n))
 }
@@ -140,8 +139,8 @@ func rangesOverlapNode(ranges []netip.Prefix, n *model.Node) bool {
 	})
 }
 
-// hostSubnetAddrs returns the host's addresses, except link-local ones and those with a /32 or /128 prefix. kube-proxy's
-// IPVS mode and NodeLocal DNSCache assign ClusterIPs to an interface with such prefixes.
+// hostSubnetAddrs returns the host's addresses, except link-local, /32 and /128 ones. A /32 or /128 address may be a
+// ClusterIP that kube-proxy's IPVS mode or NodeLocal DNSCache has assigned to an interface.
 func hostSubnetAddrs() (addrs []netip.Addr) {
 	ifaceAddrs, _ := net.InterfaceAddrs()
 	for _, a := range ifaceAddrs {
@@ -152,8 +151,8 @@ func hostSubnetAddrs() (addrs []netip.Addr) {
 	return addrs
 }
 
-// startServiceRangeWatch starts watching the Service ranges. It first removes from the kernel any range of a previous agent
-// that cuts off this node.
+// startServiceRangeWatch starts watching the Service ranges. If a previous agent has left a range in the kernel that
+// contains an address of this node, it removes that range first.
 //
 // It runs before the takeover, so that an agent without access to nftables fails before it replaces a working one.
 func (a *agent) startServiceRangeWatch() error {
@@ -172,7 +171,7 @@ func (a *agent) startServiceRangeWatch() error {
 
 	a.Run("service ranges", func(ctx context.Context) error {
 		kube.WatchServiceCIDRs(ctx, a.api.Client, a.Log, func(objects map[string][]netip.Prefix) {
-			// The result is not needed: the call itself switches to watching all Nodes if the new ranges require it.
+			// This call starts the watch on all Nodes if the new ranges require it. Its result is not needed.
 			a.nodeWatch.canWatchLocalOnly(ctx, flattenRanges(objects))
 			r.update(func() bool {
 				r.rangesByServiceCIDR = objects
@@ -184,8 +183,8 @@ func (a *agent) startServiceRangeWatch() error {
 	return nil
 }
 
-// unblockAPIServer makes sure that no Service range blocks traffic to an API server. It is called for every connection,
-// because an old agent that is still running restores a removed range within a second.
+// unblockAPIServer removes any Service range that contains the API server's address from the kernel. It runs for every
+// new API connection, because an old agent that is still running puts the range back within a second.
 func (a *agent) unblockAPIServer(server netip.Addr) {
 	r := &a.serviceRanges
 	// Do nothing without the proxy component, or during shutdown, when the next agent may own the data plane.

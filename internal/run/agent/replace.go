@@ -21,9 +21,9 @@ const pollInterval = 200 * time.Millisecond
 
 // Run runs the agent until ctx is done. The kernel rules keep working after it returns; Cleanup removes them.
 //
-// If another agent already runs on the node, as during a rolling update, Run takes over its sockets once the initial
-// sync is complete. If a newer agent arrives later, Run hands over its sockets and stands by. It does not exit, because
-// the restarted container would take the sockets back. If the newer agent exits first, this one resumes.
+// During a rolling update, the new agent takes over the old agent's sockets once its initial sync is complete. The old
+// agent then stands by, and resumes if the new one exits. It does not exit itself, because Kubernetes would restart its
+// container, which would take the sockets back.
 func Run(ctx context.Context, cfg Config) error {
 	kube.SetClientLogger(cfg.Log)
 	if err := cfg.checkStateDir(); err != nil {
@@ -47,7 +47,7 @@ func Run(ctx context.Context, cfg Config) error {
 func (c Config) runOrStandBy(ctx context.Context) error {
 	for {
 		replaced, err := run(ctx, c)
-		c.kubeProxy = kubeProxyConfig{} // the next run reads it again, unless the restart provides it
+		c.kubeProxy = kubeProxyConfig{} // forget the configuration, so that the next run reads it again
 		var restart restartError
 		if errors.As(err, &restart) && ctx.Err() == nil {
 			c.hasRestarted = true
@@ -66,7 +66,7 @@ func (c Config) runOrStandBy(ctx context.Context) error {
 		c.Log.Info("another agent has taken over this node; standing by")
 		c.controlServer.SetProcess(podcontrol.Process{Components: c.Components.enabledNames(), Standby: true})
 
-		// The node lock becomes free when the other agent exits. The next run takes the lock itself.
+		// Wait for the other agent to exit, which frees the node lock. Release the lock at once, because run takes it again.
 		unlock, err := c.waitForNodeLock(ctx, func() error { return nil })
 		if err != nil {
 			return err
@@ -116,8 +116,8 @@ func (c Config) waitForNodeLock(ctx context.Context, takeOver func() error) (unl
 	}
 }
 
-// tryNodeLock makes one attempt to take the node lock, and returns nil if that fails. A second lock serializes the
-// attempts, because the node lock is briefly free during a handover and a third agent must not grab it.
+// tryNodeLock makes one attempt to take the node lock, and returns a nil unlock if that fails. It holds "turn.lock"
+// meanwhile, so that a third agent cannot grab the node lock while a handover leaves it briefly free.
 func (c Config) tryNodeLock(takeOver func() error) (unlock func(), err error) {
 	releaseTurnLock, err := c.tryLockFile("turn.lock")
 	if releaseTurnLock == nil {
@@ -144,7 +144,7 @@ func (c Config) tryLockFile(name string) (unlock func(), err error) {
 		return nil, nil
 	}
 	if err != nil && c.isStateDirReadOnly {
-		return func() {}, nil // forwarding matters more than being the only agent
+		return func() {}, nil // run without a lock: a second agent on the node is better than none
 	}
 	if err != nil {
 		return nil, err

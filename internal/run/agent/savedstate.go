@@ -35,7 +35,7 @@ func (a *agent) loadSavedState() {
 	if a.savedState, err = readSavedState(a.savedStateFile()); err != nil && !a.isStateDirReadOnly {
 		a.Log.Warn("cannot read what the last agent knew; waiting for the API", "error", err)
 	}
-	// The previous run could not update the file, so its addresses may be the outdated ones that caused the restart.
+	// With a read-only file, the saved addresses may be outdated, and may be the very reason for the restart. Drop them.
 	if a.isStateDirReadOnly && a.hasRestarted {
 		a.savedState.Addrs, a.savedState.PodCIDRs = nil, nil
 	}
@@ -87,8 +87,8 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 			if nodeAddrsChanged(self.Addrs, latest.Addrs) {
 				err := fmt.Errorf("the addresses of node %s have changed from %v to %v",
 					self.Name, self.Addrs, latest.Addrs)
-				// The file could not be updated, so a new process would read the old addresses and exit again. Restart within this
-				// process instead.
+				// Exiting would not help with a read-only state file: the next process would load the old addresses and exit again.
+				// Restart within this process, where loadSavedState knows to ignore them.
 				if a.isStateDirReadOnly {
 					a.Log.Warn("restarting", "error", err)
 					return restartError{}
@@ -105,13 +105,13 @@ func (a *agent) keepStateSaved(ctx context.Context, self model.Node) error {
 	}
 }
 
-// nodeAddrsChanged reports whether the addresses in use match neither the Node's latest addresses nor their usable
-// subset. It returns false if no addresses are in use.
+// nodeAddrsChanged reports whether the agent listens on outdated addresses. inUse is up to date if it is empty, equals
+// latest, or equals the locally assigned part of latest.
 func nodeAddrsChanged(inUse, latest []netip.Addr) bool {
 	return len(inUse) > 0 && !slices.Equal(latest, inUse) && !slices.Equal(locallyAssignedAddrs(latest), inUse)
 }
 
-// stateFromSnapshot returns the saved state updated from a snapshot. Values that the snapshot lacks are kept.
+// stateFromSnapshot returns a copy of the saved state, updated with the values that the snapshot has.
 func (a *agent) stateFromSnapshot(s *model.Snapshot) savedState {
 	latest := a.savedState
 	if n := s.NodeByName(a.NodeName); n != nil && len(n.Addrs) > 0 {

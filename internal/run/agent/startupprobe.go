@@ -17,15 +17,15 @@ import (
 // startupProbeSocket returns the path of the socket that an agent listens on once it serves the node.
 func (c Config) startupProbeSocket() string { return filepath.Join(c.StateDir, "started.sock") }
 
-// abstractProbeSocket returns the socket name to use instead of startupProbeSocket when the state directory is read-only.
-// The name is abstract, so it needs no file, and it is unique to the container.
+// abstractProbeSocket returns an abstract Unix socket name that is unique to this container. It replaces
+// startupProbeSocket if the state directory is read-only, because an abstract socket needs no file.
 func abstractProbeSocket() string {
 	container, _ := os.Readlink("/proc/self/ns/pid")
 	return "@minato-agent/" + container
 }
 
-// serveStartupProbe waits until the agent is ready, and then listens on the socket that CheckStarted dials until ctx is
-// done.
+// serveStartupProbe opens the socket that CheckStarted dials, as soon as the agent is ready. It serves the socket until
+// ctx is done.
 func (a *agent) serveStartupProbe(ctx context.Context) error {
 	for a.serviceLayer.Ready() != nil && !a.isServingThroughOutage() {
 		if wake.Sleep(ctx, pollInterval) != nil {
@@ -50,7 +50,7 @@ func (a *agent) serveStartupProbe(ctx context.Context) error {
 		return nil
 	}
 
-	l.SetUnlinkOnClose(false) // by then, the file may belong to the next agent
+	l.SetUnlinkOnClose(false) // when this agent stops, its successor may already own the socket file
 	context.AfterFunc(ctx, func() { l.Close() })
 	// Just close each connection, because CheckStarted needs only the listener's PID.
 	for ctx.Err() == nil {

@@ -18,7 +18,8 @@ import (
 // installations never allocate addresses at once.
 func LeaseName() model.ObjectName { return model.ObjectName{Namespace: "kube-system", Name: "minato"} }
 
-// Allocator holds the dependencies of the cluster-wide writers. The process must run in its node's network namespace.
+// Allocator holds the dependencies of the loops that allocate load balancer addresses and record Service Events. The
+// process must run in its node's network namespace.
 type Allocator struct {
 	API             statuswriter.API
 	Builder         *source.Builder
@@ -27,7 +28,7 @@ type Allocator struct {
 	Pools           *source.LoadBalancerDefaults // nil if the loadbalancer component is disabled
 }
 
-// Writers returns the cluster-wide writers, to be passed to statuswriter.API.RunWriters.
+// Writers returns the loops that only the leader runs, to be passed to statuswriter.API.RunWriters.
 func (a Allocator) Writers() []func(context.Context) error {
 	writers := []func(context.Context) error{statuswriter.NewEventRecorder(a.API, 0).Run}
 	if a.Pools == nil {
@@ -44,8 +45,8 @@ func (a Allocator) Writers() []func(context.Context) error {
 	)
 }
 
-// watchLinks publishes the subnets of this node's interfaces in snapshots until ctx is done, so that pools can be
-// checked against them.
+// watchLinks adds the subnets of this node's interfaces to each snapshot until ctx is done. They are used to check the
+// address pools.
 func (a Allocator) watchLinks(ctx context.Context) error {
 	var nodeAddrs []netip.Addr
 	if n := a.Builder.Current().NodeByName(a.NodeName); n != nil {

@@ -18,9 +18,9 @@ import (
 type Attacher struct {
 	Network       *nodes.Network
 	APIAddr       netip.AddrPort // where nodes and pods reach the Kubernetes API
-	HostIsNode    bool           // the API server listens on a node address
+	HostIsNode    bool           // the instance runs with --host
 	ServiceRanges []netip.Prefix // ClusterIP ranges, which are invalid as a hostIP
-	// WaitForEnforcer blocks until the Enforcer has started. After that, it succeeds even with a canceled context.
+	// WaitForEnforcer blocks until NetworkPolicy enforcement has started. Once it has, the call ignores cancellation.
 	WaitForEnforcer func(context.Context) (*policies.Enforcer, error)
 }
 
@@ -49,10 +49,9 @@ func (a Attacher) Attach(ctx context.Context, r cni.Request) (*cni.Result, error
 
 	name := attached.IfName
 	if name == "" {
-		name = r.IfName // with hostNetwork, CNI still requires an interface for the addresses
+		name = r.IfName // a hostNetwork pod gets no interface, but a CNI result must name one
 	}
 
-	// The result has one interface, to which all addresses belong. Each gateway also becomes a default route.
 	result := &cni.Result{Interfaces: []cni.Interface{{Name: name, Mac: attached.MAC, Sandbox: r.Netns}}}
 	interfaceIndex := 0
 	for i, addr := range attached.Addrs {
@@ -88,7 +87,8 @@ func (a Attacher) applyPolicies(ctx context.Context, r cni.Request, attached nod
 	return enforcer.Attach(ctx, s)
 }
 
-// reservedPortOwner describes the cluster component that a hostPort conflicts with, or returns "" if a pod may use the port.
+// reservedPortOwner describes the cluster component that a hostPort conflicts with, or returns "" if a pod may use the
+// port.
 func (a Attacher) reservedPortOwner(p nodes.PortMapping) string {
 	for _, s := range model.SystemPorts() {
 		if p.Protocol == uint8(s.Protocol) && p.HostPort == s.Port {

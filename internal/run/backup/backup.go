@@ -52,7 +52,8 @@ var (
 	ErrExists  = errors.New("the instance already exists")
 )
 
-// backedUpFilePatterns matches the files outside the store that belong to the cluster's identity.
+// backedUpFilePatterns matches the files that a backup holds besides the API objects: certificates, keys and static pod
+// manifests.
 var backedUpFilePatterns = []string{"pki/*", "ingress-default.pem", "nodes/*/manifests/*"}
 
 // Write writes a backup of a stopped instance to w. It fails if the store is in use.
@@ -101,7 +102,7 @@ func WriteObjects(w io.Writer, inst instance.Instance, cfg instance.Config,
 		}
 		for _, name := range names {
 			if fi, err := fs.Stat(state, name); err != nil || !fi.Mode().IsRegular() {
-				continue // it was just removed, or is not ours
+				continue // the file was just removed, or is not a regular file
 			}
 			if header.Files[name], err = fs.ReadFile(state, name); err != nil {
 				return fmt.Errorf("back up %s: %w", name, err)
@@ -184,7 +185,7 @@ func decodeObjects(dec *json.Decoder) iter.Seq2[store.Object, error] {
 			case line.End && line.Objects != n:
 				yield(store.Object{}, fmt.Errorf("%w: it has %d of %d objects", ErrInvalid, n, line.Objects))
 				return
-			case line.End: // reading on must give io.EOF, which also makes gzip verify its checksum
+			case line.End: // nothing may follow the trailer; reading to EOF also verifies the gzip checksum
 				if _, err := dec.Token(); err == nil {
 					yield(store.Object{}, fmt.Errorf("%w: more data follows its end", ErrInvalid))
 				} else if !errors.Is(err, io.EOF) {
@@ -237,7 +238,7 @@ func Restore(ctx context.Context, inst instance.Instance, r io.Reader, force boo
 	if err := staging.SaveConfig(header.Config); err != nil {
 		return header, err
 	}
-	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // before the old state is removed
+	if err := atomicfile.SyncFilesystem(inst.StateDir); err != nil { // flush the new state before deleting the old
 		return header, err
 	}
 

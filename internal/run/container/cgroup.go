@@ -16,8 +16,8 @@ const cgroupRoot = "/sys/fs/cgroup"
 // DelegateCgroup enables cgroup v2 controllers for pods inside a container. On the host or with cgroup v1, it does
 // nothing.
 //
-// A cgroup other than the host's root cannot both contain processes and delegate controllers. DelegateCgroup therefore
-// moves the container's processes into a child cgroup. Later, `docker exec` joins that cgroup, because PID 1 is in it.
+// The kernel lets a non-root cgroup enable controllers for its children only if it holds no processes itself. So the
+// container's processes move into a child cgroup first. `docker exec` follows PID 1 into that child.
 func DelegateCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); errors.Is(err, fs.ErrNotExist) {
 		return nil // cgroup v1, or the host's root cgroup
@@ -53,7 +53,7 @@ func enableSubtreeControllers() error {
 
 	leaf := filepath.Join(cgroupRoot, "init")
 	for pid := range strings.FieldsSeq(string(pids)) {
-		// A process of another PID namespace is listed as 0. Writing 0 would move this process instead.
+		// Processes in other PID namespaces are listed as 0. Skip them, because writing 0 means "move the calling process".
 		if pid == "0" {
 			continue
 		}

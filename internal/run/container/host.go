@@ -13,8 +13,7 @@ import (
 )
 
 // EngineHostAddrs returns the addresses of the machine that runs this Docker or Podman container. ok is false outside a
-// container. Docker on Linux has no DNS name for the host, so the default gateway is the fallback. Rootless engines get
-// no fallback, because their gateway is only a namespace of the engine.
+// container.
 func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 	names := []string{"host.docker.internal."}
 	if fileExists("/run/.containerenv") { // Podman
@@ -33,7 +32,8 @@ func EngineHostAddrs(ctx context.Context) (addrs []netip.Addr, ok bool) {
 		}
 	}
 
-	// Fall back to the IPv4 and IPv6 gateways, unless the engine is rootless, which shows as a partial UID map.
+	// Docker on Linux has no DNS name for the host, so use the default gateways. That does not work for a rootless engine
+	// (recognized by its partial UID map), whose gateway is the engine's own network namespace and not the host.
 	if len(addrs) == 0 && !idmap.Read(idmap.UIDMapFile).IsPartial() {
 		_, gateway4 := netns.NS{}.Uplink(false)
 		_, gateway6 := netns.NS{}.Uplink(true)

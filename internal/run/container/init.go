@@ -29,8 +29,8 @@ const imageEnvVar = "MINATO_IMAGE"
 // InMinatoImage reports whether the process runs in minato's own container image.
 func InMinatoImage() bool { return os.Getenv(imageEnvVar) != "" }
 
-// IsMainProcess reports whether the container exits when this process does. That is true for PID 1. In minato's image
-// it is also true for the child of the init that `docker run --init` adds, but not for the child of a shell.
+// IsMainProcess reports whether the container exits when this process does. That is true for PID 1, and in minato's
+// image also for the process that `docker run --init` starts.
 func IsMainProcess() bool {
 	if os.Getppid() != 1 || !InMinatoImage() {
 		return os.Getpid() == 1
@@ -39,12 +39,13 @@ func IsMainProcess() bool {
 	return slices.Contains([]string{"docker-init", "podman-init", "init"}, strings.TrimSpace(string(parent)))
 }
 
-// handoverTimeout is how long the instance lock may be unheld while a successor or `minato down` takes it over.
+// handoverTimeout is how long the container stays up after the lock holder exits, in case a successor or `minato down`
+// takes the instance lock.
 const handoverTimeout = time.Second
 
 // RunInit acts as the container's init. It runs this binary as a child with args, and returns an exit code once no
-// process holds the instance lock. It also reaps containerd's orphans. The child cannot do that, because it would steal
-// the exit status of its own subprocesses.
+// process holds the instance lock. It also reaps orphaned processes; doing that in the child would steal exit statuses
+// from os/exec.
 //
 // SIGTERM and SIGINT shut the instance down, since its pods would be killed with the container. If ctx is already
 // canceled by an earlier signal, RunInit starts no child.
@@ -71,7 +72,7 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		return 0, nil
 	}
 
-	// Without the variable, the child does not consider itself the main process; see IsMainProcess.
+	// Unset the variable, so that IsMainProcess returns false in the child.
 	os.Unsetenv(imageEnvVar)
 	program, err := os.Executable()
 	if err != nil {
@@ -96,10 +97,10 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 		select {
 		case <-stopSignals:
 			sup.reapAndTrackLockHolder() // the lock may have a new holder
-			sup.signaledPIDs = nil       // forward a second signal too, which skips the cleanup
+			sup.signaledPIDs = nil       // forward repeated signals too: a second one makes minato skip its cleanup
 			sup.stop()
 		case <-childExits:
-		case <-tick: // a process started by `docker exec` sends no SIGCHLD
+		case <-tick: // poll too, because a lock holder started by `docker exec` is not a child
 		}
 	}
 	return sup.exitCode, nil
@@ -109,10 +110,10 @@ func RunInit(ctx context.Context, inst instance.Instance, args []string) (code i
 type supervisor struct {
 	inst          instance.Instance
 	lockHolderPID int
-	childPID      int // 0 once reaped; the child briefly releases the lock during `minato node add`
+	childPID      int // 0 once reaped; tracked separately, because `minato node add` briefly frees the lock
 	exitCode      int // exit code of the last lock holder
 	signaledPIDs  []int
-	unlockedSince time.Time // zero while there is a holder
+	unlockedSince time.Time // zero while the lock holder or the child is alive
 }
 
 // stop sends SIGINT to the lock holder and the child, at most once each.
@@ -143,14 +144,15 @@ func (s *supervisor) reapChildren() {
 	}
 }
 
-// reapAndTrackLockHolder reaps children and follows the lock to a new holder. It reports whether the container should keep running.
+// reapAndTrackLockHolder reaps children and follows the lock to a new holder. It reports whether the container should
+// keep running.
 func (s *supervisor) reapAndTrackLockHolder() bool {
 	s.reapChildren()
 
 	// Another process has taken the lock, such as `minato up --replace` or `minato down`.
 	if holder, err := s.inst.LockHolder(); err == nil && holder != s.lockHolderPID && isAlive(holder) {
-		// Exit codes are available only for children. If another `minato up` exits without being stopped, assume that it
-		// failed. Assume that `minato down` succeeds.
+		// The new holder may not be a child, so its real exit code may never be known. Assume failure for `minato up`, which
+		// should not exit on its own, and success for `minato down`.
 		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", holder))
 		s.exitCode = 0
 		if bytes.Contains(args, []byte("\x00up\x00")) {

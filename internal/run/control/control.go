@@ -31,7 +31,7 @@ type Config struct {
 	Board            *status.Board
 	Fleet            *fleet.Fleet
 	Network          *nodes.Network
-	ExcludedServices map[model.ServiceName]bool                  // Services that each node serves itself
+	ExcludedServices map[model.ServiceName]bool                  // served locally on every node, such as DNS
 	Pods             func(ctx context.Context) *podlookup.Lookup // returns a pod lookup for one request
 	Policies         *policies.Enforcer
 	Log              *slog.Logger
@@ -59,7 +59,6 @@ func NewBackend(cfg Config) controlsocket.Backend {
 	}
 }
 
-// listNodes lists the nodes of the instance.
 func (c control) listNodes(context.Context) ([]controlsocket.Node, error) {
 	snapshot := c.Source.Current()
 	var result []controlsocket.Node

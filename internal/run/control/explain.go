@@ -22,8 +22,8 @@ import (
 	"minato/internal/text/layout"
 )
 
-// requestedLayout returns the output layout that the client requested. Older clients request none, and get the layout for
-// pipes.
+// requestedLayout returns the output layout that the client asked for. Older clients send no terminal width, and get
+// the plain layout meant for piped output.
 func requestedLayout(q controlsocket.Query) layout.Layout {
 	return layout.Layout{Width: q.Width, Verbose: q.Verbose}
 }
@@ -79,8 +79,8 @@ func (c control) runChecks(ctx context.Context, namespace string) (check.Report,
 	return r, pods.Err()
 }
 
-// buildExplainInput builds the input for explain. It extends one node's view with the other nodes, the pods, and the host that
-// routes between the nodes and the LAN.
+// buildExplainInput collects what `minato explain` needs: one node's snapshot, plus access to the other nodes, the pods
+// and the host.
 func (c control) buildExplainInput(ctx context.Context, pods *podlookup.Lookup) explain.World {
 	settings := c.Settings
 	node := c.Fleet.ReachableNode()
@@ -93,14 +93,14 @@ func (c control) buildExplainInput(ctx context.Context, pods *podlookup.Lookup) 
 	world.ThirdParty = thirdparty.Convert(thirdparty.List(ctx, pods.Client, nil),
 		thirdparty.Services{Snapshot: world.Snapshot})
 	world.FormerNetworks = settings.Nodes[0].PreviousAddrs
-	// ReachableNode returns a frozen node only if all are frozen. Its snapshot is outdated then.
+	// If every node is paused or partitioned, this node's snapshot is outdated. Use the latest one from the API.
 	if node.View.IsFrozen() {
 		world.Snapshot = c.Source.Current()
 	}
 
 	sessions := report.ToExplainSessions(c.Board.BGPSessions())
 	for i, s := range sessions {
-		if s.State == explain.SessionUp && c.Fleet.IsFrozen(s.Node) { // a frozen node may not notice that the session is down
+		if s.State == explain.SessionUp && c.Fleet.IsFrozen(s.Node) { // a paused node's state may be stale
 			sessions[i].State = explain.SessionUnknown
 		}
 	}

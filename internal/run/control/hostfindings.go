@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// dropIfHostBlocks changes a Delivered verdict to Dropped if the connection takes a path that the host is known to
-// block.
+// dropIfHostBlocks changes a Delivered verdict to Dropped if the host, for example its firewall, is known to block this
+// kind of traffic.
 func (c control) dropIfHostBlocks(r *explain.Result) {
 	if r.Verdict != explain.Delivered {
 		return
@@ -17,14 +17,13 @@ func (c control) dropIfHostBlocks(r *explain.Result) {
 
 	path := c.trafficPath(r)
 	for _, f := range c.Network.Findings() {
-		// BlockedPaths is a bit mask of paths. Only the first problem that blocks this path is applied.
+		// Find the first host problem whose bit mask of blocked paths includes this path.
 		if !f.Broken || f.BlockedPaths&path == 0 {
 			continue
 		}
 
 		r.Drop(model.HostBlocks, "%s", f.Text)
 		r.SetRootCause(model.Finding{Text: f.Text, Fix: "`minato status` shows the commands that open the way"})
-		// The drop is certain, so clear any earlier doubts.
 		r.Doubt = ""
 		r.Unknown = model.Finding{}
 		r.Finalize()
@@ -37,10 +36,11 @@ func (c control) dropIfHostBlocks(r *explain.Result) {
 	}
 }
 
-// trafficPath returns the path through the host that a connection takes, or 0 if it stays among the nodes.
+// trafficPath classifies how a connection crosses the host, such as from pods to the outside. It returns 0 if the
+// connection takes none of these paths.
 func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	settings := c.Settings
-	// Use the address after DNAT. The first backend stands for all of them.
+	// Use the destination after DNAT. Assume that all backends are reached by the same path as the first.
 	to := r.Addr.Addr()
 	port := r.Addr.Port()
 	if len(r.Backends) > 0 {
@@ -49,15 +49,19 @@ func (c control) trafficPath(r *explain.Result) nodes.TrafficPath {
 	}
 
 	switch {
-	case r.From.Kind == "lan" && settings.HostIsNode:
-		if model.PrefixesContain(settings.PodCIDRs(), to) {
-			return nodes.LANToServices
-		}
-	case r.From.Kind == "lan":
+	case r.From.Kind == "lan" && !settings.HostIsNode:
 		return nodes.HostToNodes
-	case settings.HostIsNode && r.From.Kind == "node", !to.IsValid():
-		// The host itself is the client, or there is no destination address.
-	// In the remaining cases, the client is a pod or a virtual node.
+	case r.From.Kind == "lan" && model.PrefixesContain(settings.PodCIDRs(), to):
+		return nodes.LANToServices
+	}
+
+	clientIsHost := settings.HostIsNode && r.From.Kind == "node"
+	if r.From.Kind == "lan" || clientIsHost || !to.IsValid() {
+		return 0
+	}
+
+	// The client is a pod or a virtual node.
+	switch {
 	case settings.HostIsNode && model.PrefixesContain(settings.PodCIDRs(), to):
 		return nodes.PodsToPods
 	case settings.HostIsNode && slices.Contains(settings.DNSAddrs(), r.Addr.Addr()) && r.Addr.Port() == 53:

@@ -19,8 +19,8 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// LANDialer connects to Services from the host, on behalf of clients that have no route to the node network. Such a
-// client may control the Service and its status, so LANDialer dials only the instance's own nodes and pools.
+// LANDialer connects to Services from the host, for clients that have no route to the node network. It dials only the
+// instance's own nodes and address pools, because a client could write any address into a Service's status.
 type LANDialer struct {
 	Settings  instance.Config
 	Interface string // the host's interface on the node network
@@ -28,7 +28,7 @@ type LANDialer struct {
 	Fleet     *fleet.Fleet
 }
 
-// connectTimeout bounds a connection attempt whose packets are dropped.
+// connectTimeout ends a connection attempt that gets no answer.
 const connectTimeout = 10 * time.Second
 
 // Dial connects to a Service port. It resolves the address again on every call.
@@ -87,8 +87,8 @@ type dialState struct {
 	nodes    []dialNode
 }
 
-// dialNode describes one of the instance's nodes. Its addresses come from the instance configuration, because a Node
-// object can claim any address.
+// dialNode describes one of the instance's nodes. Its addresses come from the instance configuration, because the
+// addresses in a Node object can be forged.
 type dialNode struct {
 	name        string
 	addrs       []netip.Addr
@@ -145,10 +145,11 @@ func (v dialState) resolveTarget(t tunnel.Target) (netip.AddrPort, error) {
 }
 
 // chooseAddr returns the load balancer address of a Service port, falling back to a NodePort. If node is set, only that
-// node's NodePort is considered. Addresses held by another Service are already missing from svc.Frontends.
+// node's NodePort is considered. No check for address conflicts is needed, because svc.Frontends omits addresses that
+// another Service owns.
 func (v dialState) chooseAddr(svc *model.Service, p model.Port, node string) (none netip.AddrPort, _ error) {
-	// Keep only the usable frontends. A NodePort would bypass loadBalancerSourceRanges, and a load balancer address does
-	// not lead to a specific node.
+	// Rule out NodePorts if they would bypass loadBalancerSourceRanges. Rule out load balancer addresses if a specific
+	// node was requested.
 	hasSourceRanges := len(svc.SourceRanges) > 0
 	frontends := slices.DeleteFunc(slices.Clone(svc.Frontends), func(f model.Frontend) bool {
 		usable := (f.Kind == model.NodePort && !hasSourceRanges) || (node == "" && v.isAllocatedLoadBalancerIP(svc, f))
@@ -181,7 +182,8 @@ func (v dialState) chooseAddr(svc *model.Service, p model.Port, node string) (no
 		svc.Name.Name)
 }
 
-// isAllocatedLoadBalancerIP reports whether a frontend is a load balancer address in the node network that minato allocated to svc.
+// isAllocatedLoadBalancerIP reports whether a frontend is a load balancer address in the node network that minato
+// allocated to svc.
 func (v dialState) isAllocatedLoadBalancerIP(svc *model.Service, f model.Frontend) bool {
 	lb := v.snapshot.LoadBalancing
 	addr := f.Addr.Addr()
@@ -198,8 +200,8 @@ func (v dialState) isAllocatedLoadBalancerIP(svc *model.Service, f model.Fronten
 	return !lb.HasForeignStatus(svc) && model.PrefixesContain(v.settings.NodeCIDRs(), addr)
 }
 
-// nodePortNodes returns the nodes that have received the NodePort of svc, limited to onlyNode if that is set. On other
-// nodes, the port could reach a local process or the Service that had the port before.
+// nodePortNodes returns the nodes whose own snapshot has the NodePort of svc, limited to onlyNode if that is set. On a
+// node that lags behind, the port could still lead to another Service or a local process.
 func (v dialState) nodePortNodes(svc *model.Service, p model.Port, onlyNode string) (nodes []*model.Node) {
 	isNodePort := func(f model.Frontend) bool {
 		return f.Kind == model.NodePort && f.Addr.Port() == p.NodePort && f.Protocol == p.Protocol
@@ -215,7 +217,7 @@ func (v dialState) nodePortNodes(svc *model.Service, p model.Port, onlyNode stri
 			continue
 		}
 
-		// Return a copy with the configured addresses at which the NodePort works. A partitioned node is not ready.
+		// Copy the Node, keeping only the addresses at which the NodePort works. Treat a partitioned node as not ready.
 		node := *apiNode
 		node.Ready = apiNode.Ready && !n.partitioned
 		node.Addrs = slices.DeleteFunc(slices.Clone(n.addrs), func(a netip.Addr) bool {

@@ -90,7 +90,7 @@ func readSocketTables(network kubelet.PodNetwork, protocol string) (string, erro
 	return ipv4 + "\n" + ipv6, cmp.Or(err, ipv6Err)
 }
 
-// readFileLimited reads the first megabyte of a file whose size a pod controls. A missing file counts as empty.
+// readFileLimited reads at most 1 MiB of a file, because a pod could make the file huge. A missing file reads as empty.
 func readFileLimited(path string) (string, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -27,10 +27,10 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 		return 0, err
 	}
 
-	// Without --from, the client is an imaginary pod, but a probe needs a real one. Explain again for that pod, because
-	// its node and labels may change the result.
+	// Without --from, explain assumes a hypothetical client pod, but a probe needs a real one. Pick one and explain again,
+	// because its node and labels may change the result.
 	if result.From.Assumed {
-		if pod := c.pickClientPod(ctx, result); pod != "" { // a real pod's node and labels may change the result
+		if pod := c.pickClientPod(ctx, result); pod != "" {
 			notify("using pod " + pod + " as the client (change with --from)")
 			query.From = "pod/" + pod
 			if result, err = c.explainQuery(ctx, query); err != nil {
@@ -39,7 +39,7 @@ func (c control) handleProbe(ctx context.Context, to string, q controlsocket.Que
 		}
 	}
 
-	// Both branches record their outcome in result, so it is printed even after an error.
+	// A failure is recorded in result too, so result is printed even if err is set.
 	prober, err := c.newProber(ctx, result.From)
 	prober.Notify = notify
 	if err != nil {
@@ -93,7 +93,7 @@ func (c control) newProber(ctx context.Context, from explain.Origin) (liveprobe.
 	}
 
 	switch {
-	case from.Assumed: // handleProbe has found no real pod to replace the imaginary client
+	case from.Assumed: // --from is not set, and handleProbe found no running pod to probe from
 		return prober, fmt.Errorf("no pod runs in namespace %s; start one, or choose a client with --from", from.Namespace)
 	case strings.Contains(from.Name, "/"): // a pod, as NAMESPACE/NAME
 		network, err := c.podNetworkByName(ctx, from.Name)

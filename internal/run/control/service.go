@@ -17,7 +17,6 @@ func (c control) listServiceURLs(_ context.Context, namespace, name string) ([]s
 	return serviceURLs(c.Source.Current(), model.ServiceName{Namespace: namespace, Name: name})
 }
 
-// listServiceNames lists the Services of a namespace.
 func (c control) listServiceNames(_ context.Context, namespace string) []string {
 	names := []string{}
 	for svc := range c.Source.Current().Services() {
@@ -91,8 +90,8 @@ func externalFrontend(svc *model.Service, p model.Port, frontends []model.Fronte
 	return best, netip.AddrPortFrom(n.Addr(best.Addr.Addr().Is6()), best.Addr.Port())
 }
 
-// servingNode returns the first ready node that forwards external traffic for a NodePort. With traffic policy Local,
-// only nodes with an endpoint do. If there is none, it returns the first node that has the NodePort, or nil.
+// servingNode picks the node to dial for a NodePort. It prefers a ready node that forwards external traffic, which with
+// traffic policy Local requires a local endpoint. Otherwise it returns any node that has the NodePort, or nil.
 func servingNode(nodes iter.Seq[*model.Node], svc *model.Service, f model.Frontend) *model.Node {
 	var first *model.Node
 	for n := range nodes {

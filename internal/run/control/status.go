@@ -83,8 +83,7 @@ func (s *clusterStatus) setBGPSessions(sessions []status.BGPSession) {
 	}
 }
 
-// isHealthy reports whether every node is running and has applied, or is about to apply, the latest revision without
-// problems.
+// isHealthy reports whether all nodes are running and have reported, and no component has a fault or a problem.
 func (s clusterStatus) isHealthy(now time.Time) bool {
 	faulty := slices.ContainsFunc(s.Components, func(c report.ComponentStatus) bool { return c.Fault(now) != "" })
 	return !faulty && s.countUnreportedNodes() <= 0 && len(s.Problems) == 0 && s.nodeConditionsText == ""

@@ -34,7 +34,7 @@ func (s clusterStatus) buildSummary(now time.Time) report.Summary {
 			okCount++
 		case c.Error != "":
 			summary.Problems.Add(c.Node, c.Component+": "+fault)
-		// Skip a frozen component if its node already has a line in s.conditions, which explains the lag.
+		// A stopped or paused node is already listed as a problem, so do not also list each of its components as lagging.
 		case !c.Frozen || !strings.Contains(s.nodeConditionsText, "\n"+c.Node+": "):
 			summary.Problems.Add(c.Node, c.Component+" is "+fault)
 		}

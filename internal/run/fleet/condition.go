@@ -31,12 +31,12 @@ var conditionsByCommand = map[string]condition{
 	"start":       conditionRunning,
 }
 
-// nodeChangeTimeout is how long a change of a node may take to reach all nodes.
+// nodeChangeTimeout is how long a `minato node` command may take until all nodes have applied its effect.
 const nodeChangeTimeout = 30 * time.Second
 
 func (c condition) isLinkUp() bool { return c == conditionRunning || c == conditionPaused }
 
-// IsLinkUp reports whether a node's link is up in condition c, a value passed to Config.SaveConditions.
+// IsLinkUp reports whether a node in the saved condition c, such as "stopped", has its network link up.
 func IsLinkUp(c string) bool { return condition(c).isLinkUp() }
 
 func (c condition) String() string {
@@ -63,7 +63,7 @@ func (f *Fleet) ChangeNode(ctx context.Context, command, name string, grace time
 			command, controlsocket.ErrNotFound)
 	}
 
-	f.nodeChangeMu.Lock() // change one node at a time
+	f.nodeChangeMu.Lock()
 	defer f.nodeChangeMu.Unlock()
 
 	from := n.currentCondition()
@@ -149,8 +149,8 @@ func (f *Fleet) stopNode(ctx context.Context, n *Node, grace time.Duration) erro
 	return f.applyCondition(ctx, n, conditionStopped)
 }
 
-// mayReceiveTraffic reports whether a node may still get new connections or load balancer addresses. It ignores
-// Services without a selector or with publishNotReadyAddresses, whose endpoints never become unready.
+// mayReceiveTraffic reports whether a node is still Ready or still has a ready endpoint. It ignores Services without a
+// selector or with publishNotReadyAddresses, whose endpoints never become unready.
 func mayReceiveTraffic(s *model.Snapshot, node string) bool {
 	if n := s.NodeByName(node); n != nil && n.Ready {
 		return true
@@ -196,14 +196,15 @@ func (n *Node) currentCondition() condition {
 	return n.condition
 }
 
-// setCondition applies a condition to everything on the node except its link, and returns the previous condition.
+// setCondition mutes, freezes or resumes the node as c requires, and returns the previous condition. The caller must
+// take the node's link up or down.
 func (n *Node) setCondition(c condition) (before condition) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
 	before = n.condition
 	n.condition = c
-	// After a pause, the node stays frozen until heartbeats tell it which node announces each address now.
+	// After a pause, apply no updates until heartbeats arrive, because other nodes may have taken over this node's IPs.
 	n.isResumingFromPause = before == conditionPaused && n.Heartbeat != nil
 	n.Services.SetMuted(c == conditionPaused)
 	if n.Heartbeat != nil {
@@ -213,8 +214,8 @@ func (n *Node) setCondition(c condition) (before condition) {
 	return before
 }
 
-// AgentPaused is the Condition of a node whose agent is paused. It is the only non-empty Condition in which a node
-// still reaches the API server.
+// AgentPaused is the value of Node.Condition for a paused agent. Unlike a stopped, killed or partitioned node, such a
+// node can still reach the API server.
 const AgentPaused = "agent paused"
 
 // Condition describes the node's abnormal state, such as "stopped". It returns "" for a healthy node.

@@ -37,8 +37,8 @@ type Config struct {
 	SetLinkUp      func(ctx context.Context, node string, linked bool) error // takes a node's link up or down
 	DialAPI        func(ctx context.Context, from netns.NS) (net.Conn, error)
 
-	// WitnessAddr is the host's address on the node network. A node that gets no heartbeats from it cannot reach the API
-	// server. It is invalid if the host itself is the only node.
+	// WitnessAddr is the host's address on the node network. The host runs the API server and sends heartbeats, so a node
+	// that misses them knows that it is partitioned. The address is unset if the host itself is the only node.
 	WitnessAddr  netip.Addr
 	HeartbeatKey []byte // signs the heartbeats
 }
@@ -52,7 +52,7 @@ type Fleet struct {
 	bgpResetSemaphore chan struct{} // full while a node resets its BGP sessions
 }
 
-// Node is a virtual node. DNS, Services and Kubelet are set by the creator of the Fleet, before they are needed.
+// Node is a virtual node. After New, the caller must set DNS, Services and Kubelet.
 type Node struct {
 	model.Node                      // as configured
 	View       *source.NodeView     // the node's view of the API objects
@@ -65,7 +65,7 @@ type Node struct {
 	mu                  sync.Mutex // guards the fields below
 	condition           condition
 	isHostUnreachable   bool // no heartbeats come from the host
-	isResumingFromPause bool // the agent's pause has ended, but its view stays frozen until heartbeats report the live nodes
+	isResumingFromPause bool // the agent was paused, and has received no heartbeats since
 }
 
 // New creates a Fleet without starting it.
@@ -108,7 +108,7 @@ func (f *Fleet) AcquireBGPReset(ctx context.Context) (done func()) {
 	}
 }
 
-// Start starts the views and the heartbeats of all nodes. Call it before the nodes' Services start.
+// Start starts each node's snapshot updates and heartbeats. Call it before starting Node.Services.
 func (f *Fleet) Start(run node.StartFunc) {
 	var heartbeats []*heartbeat.Heartbeat
 	for _, n := range f.Nodes {
@@ -148,7 +148,7 @@ func (f *Fleet) heartbeatMembers(s *model.Snapshot) []heartbeat.Member {
 	return members
 }
 
-// setMembership updates the node's peers and connectivity from a heartbeat membership change.
+// setMembership is called when heartbeats show that other nodes or the host have become reachable or unreachable.
 func (n *Node) setMembership(m heartbeat.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -158,7 +158,8 @@ func (n *Node) setMembership(m heartbeat.Membership) {
 	n.updateConnectivity()
 }
 
-// updateConnectivity freezes or resumes the node's view, and cuts or restores its API connections. n.mu must be held.
+// updateConnectivity stops or resumes the node's snapshot updates and API connections, depending on whether the node is
+// paused or partitioned. n.mu must be held.
 func (n *Node) updateConnectivity() {
 	partitioned := n.isHostUnreachable || !n.condition.isLinkUp()
 	n.View.SetFrozen(partitioned || n.isResumingFromPause || n.condition == conditionPaused)
@@ -168,7 +169,7 @@ func (n *Node) updateConnectivity() {
 // DialAPI connects to the API server over the node's link. It blocks while the node is partitioned.
 func (n *Node) DialAPI(ctx context.Context) (net.Conn, error) { return n.uplink.dial(ctx) }
 
-// IsPartitioned reports whether the node is known to have lost its link or the host.
+// IsPartitioned reports whether the node's link is down or the node gets no heartbeats from the host.
 func (n *Node) IsPartitioned() bool { return n.uplink.isPartitioned() }
 
 // LookupNode returns the named node. If name is empty, it returns the same node as ReachableNode.
@@ -187,7 +188,7 @@ func (f *Fleet) LookupNode(name string) (*Node, error) {
 		controlsocket.ErrNotFound)
 }
 
-// ReachableNode returns a node that receives updates, or the first node if all are frozen.
+// ReachableNode returns a node that receives updates. If all nodes are paused or partitioned, it returns the first one.
 func (f *Fleet) ReachableNode() *Node {
 	n, _ := f.LookupNode("")
 	return n

@@ -24,10 +24,9 @@ const (
 // ErrNotReady means that the nodes did not become Ready in time.
 var ErrNotReady = fmt.Errorf("not ready after %v", readyTimeout)
 
-// AwaitReady waits until every running node is Ready and its components have applied a revision. A persistent component
-// error is printed but not returned, because other Services still work.
+// AwaitReady waits until every running node is Ready and its components have applied their first snapshot. A persistent
+// component error is printed but not returned, because other Services still work.
 func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
-	// Print the progress periodically, until this function returns.
 	reporting, stop := context.WithCancel(ctx)
 	reported := make(chan struct{})
 	go func() {
@@ -63,13 +62,14 @@ func (f *Fleet) AwaitReady(ctx context.Context, p *progress.Reporter) error {
 		return f.notReadyError(waitCtx)
 	}
 
-	// Wait for a first result from each component, and then give errors some time to clear. If the first wait times out,
-	// the second one reports the components without a result.
+	// Wait until each component has reported, and then give its errors time to clear. A timeout of the first wait can be
+	// ignored, because the message below also lists the components that have not reported.
 	_ = f.AwaitApplied(waitCtx)
 	waitCtx, cancel = context.WithTimeout(ctx, componentErrorTimeout)
 	defer cancel()
 
-	err = f.cfg.Board.Wait(waitCtx, f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
+	err = f.cfg.Board.Wait(waitCtx,
+		f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 && e.Error == "" }))
 	if err != nil && ctx.Err() == nil {
 		p.Printf("  some components have errors (see `minato status`): %s", f.describePending())
 		return nil
@@ -100,8 +100,8 @@ func (f *Fleet) describeUnreadyNodes() (pending []string) {
 	return pending
 }
 
-// describePending describes what AwaitReady waits for: nodes that are not Ready, components with errors or without a
-// result, and broken parts that may be the cause.
+// describePending lists what AwaitReady is waiting for: nodes that are not Ready, components that fail or have not
+// reported yet, and any problems on the status board.
 func (f *Fleet) describePending() string {
 	pending := f.describeUnreadyNodes()
 	for _, e := range f.cfg.Board.Entries() {

@@ -14,7 +14,7 @@ type uplink struct {
 	mu             sync.Mutex
 	linkCtx        context.Context // canceled when the node is partitioned
 	cancelLink     context.CancelFunc
-	partitionEnded chan struct{} // closed when the partition ends; nil while there is none
+	partitionEnded chan struct{} // nil unless the node is partitioned; closed when the partition ends
 	conns          map[*uplinkConn]bool
 }
 
@@ -48,7 +48,8 @@ func (u *uplink) dial(ctx context.Context) (net.Conn, error) {
 	}
 }
 
-// connectUnlessPartitioned connects and tracks the connection. It fails if the node is partitioned before the dial completes.
+// connectUnlessPartitioned dials the API server, and adds the connection to u.conns. It fails if the node is
+// partitioned before the dial completes.
 func (u *uplink) connectUnlessPartitioned(ctx, linkCtx context.Context) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -62,7 +63,7 @@ func (u *uplink) connectUnlessPartitioned(ctx, linkCtx context.Context) (net.Con
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	// If a partition has just begun, setPartitioned could not close this connection, because it is not tracked yet.
+	// A partition that began during the dial has closed only the connections in u.conns, so close this one here.
 	if linkCtx.Err() != nil {
 		c.Close()
 		return nil, linkCtx.Err()

@@ -10,7 +10,7 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// inFlightDelay is the time allowed for packets that were already in flight when the last node withdrew an endpoint.
+// inFlightDelay is how long to wait for packets still on their way to a pod after all nodes have stopped using it.
 const inFlightDelay = 10 * time.Millisecond
 
 // AwaitPodWithdrawn blocks until no reachable node sends new connections to a pod. It returns immediately if the pod
@@ -76,11 +76,12 @@ func (f *Fleet) awaitRevision(ctx context.Context, s *model.Snapshot) error {
 
 // AwaitApplied blocks until every component on every reachable node has applied a revision or reported an error.
 func (f *Fleet) AwaitApplied(ctx context.Context) error {
-	return f.cfg.Board.Wait(ctx, f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
+	return f.cfg.Board.Wait(ctx,
+		f.allComponentsSatisfy(func(e status.Entry) bool { return e.Applied > 0 || e.Error != "" }))
 }
 
-// allComponentsSatisfy returns a condition for status.Board.Wait. It holds once all reachable nodes have reported and ok is
-// true for each of their components. Cluster-wide components, such as address allocation, are ignored.
+// allComponentsSatisfy returns a predicate for status.Board.Wait. The predicate is true once every reachable node has
+// reported and all its components pass ok. It ignores cluster-wide components, such as address allocation.
 func (f *Fleet) allComponentsSatisfy(ok func(status.Entry) bool) func([]status.Entry) bool {
 	return func(entries []status.Entry) bool {
 		reported := map[string]bool{}

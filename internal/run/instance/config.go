@@ -12,7 +12,7 @@ import (
 	"minato/internal/model"
 )
 
-// The defaults: three nodes on a network of their own. Family.withDefaults has the default address ranges.
+// Default settings. See Family.withDefaults for the default address ranges.
 const (
 	DefaultNodes               = 3
 	DefaultClusterDomain       = "cluster.local"
@@ -79,7 +79,7 @@ func (c *Config) assignNodeAddrs() error {
 
 		nextAddr := f.firstNodeAddr()
 		for i := range c.Nodes {
-			// Use the node's own address of this family if it has one, and cross that address off its list.
+			// If the node requested an address of this family, assign it and remove it from requested.
 			match := slices.IndexFunc(requested[i], func(a netip.Addr) bool { return a.Is6() == f.IPv6 })
 			if match >= 0 {
 				c.Nodes[i].Addrs = append(c.Nodes[i].Addrs, requested[i][match])
@@ -95,7 +95,7 @@ func (c *Config) assignNodeAddrs() error {
 		}
 	}
 
-	// An address that is left over is a second one of its family, or belongs to a family that the instance lacks.
+	// A requested address that was not assigned is either the node's second in one IP family, or in a disabled family.
 	for i, n := range c.Nodes {
 		if len(requested[i]) > 0 {
 			return fmt.Errorf(
@@ -165,7 +165,7 @@ func isValidNodeName(s string) bool {
 			return false
 		}
 	}
-	return s != "lan" // the bridge's namespace has this name
+	return s != "lan" // "lan" is reserved for the network namespace of the bridge
 }
 
 // CheckLoadBalancer verifies that the load balancer ranges lie in the node network and do not overlap. They must not
@@ -209,8 +209,7 @@ func (c Config) CheckLoadBalancer(routers []netip.Addr) error {
 }
 
 // ChangedImmutableFlag returns the flag of the first immutable setting that differs between c and want, or "" if none
-// does. Upstream DNS and the kubeconfig path may change at every start. So may the node's addresses with --host,
-// because they belong to the machine.
+// does. With --host, the node's addresses may differ, because they follow the machine's.
 func (c Config) ChangedImmutableFlag(want Config) string {
 	ipv6 := func(f Family) bool { return f.IPv6 }
 	sameNode := func(a, b Node) bool {

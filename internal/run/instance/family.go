@@ -30,7 +30,7 @@ var (
 	}
 )
 
-// prefixLimits holds the longest allowed prefix of each range, and the prefix length of a single node's pod range.
+// prefixLimits holds the prefix lengths that constrain the ranges of an IP family.
 type prefixLimits struct{ maxNodeCIDRBits, maxPodCIDRBits, maxServiceCIDRBits, nodePodCIDRBits int }
 
 func (f Family) prefixLimits() prefixLimits {
@@ -40,7 +40,6 @@ func (f Family) prefixLimits() prefixLimits {
 	return prefixLimits{maxNodeCIDRBits: 28, maxPodCIDRBits: 24, maxServiceCIDRBits: 29, nodePodCIDRBits: 24}
 }
 
-// displayName returns "IPv4" or "IPv6", for use in messages.
 func (f Family) displayName() string {
 	if f.IPv6 {
 		return "IPv6"
@@ -62,8 +61,8 @@ func ParseFamilies(s string) ([]Family, error) {
 	return nil, errors.New("must be ipv4, ipv6 or dual")
 }
 
-// SetRanges stores the ranges of a flag in families; field selects the range that the flag sets. The flag may give one
-// range for each family. A family without a new range keeps its old one.
+// SetRanges applies a flag such as --pod-cidr: it stores each given range in the Family of the same IP version. field
+// returns the Family field to set. A family for which no range is given keeps its old one.
 func SetRanges(families []Family, flag string, given []netip.Prefix, field func(*Family) *netip.Prefix) error {
 	isFamilySet := map[bool]bool{}
 	for _, p := range given {
@@ -81,7 +80,6 @@ func SetRanges(families []Family, flag string, given []netip.Prefix, field func(
 	return nil
 }
 
-// withDefaults fills in missing ranges with the defaults.
 func (f Family) withDefaults() Family {
 	defaults := defaultIPv4Ranges
 	if f.IPv6 {
@@ -132,7 +130,7 @@ func (f Family) checkRanges(nodeCount int, hostIsNode bool) error {
 		}
 	}
 
-	// Count the per-node ranges in the pod range, up to 2^16. NodePodCIDR skips the first one unless it is the only one.
+	// capacity is the number of per-node subnets in PodCIDR, up to 2^16. If there are several, the first is not used.
 	capacity := 1 << min(limits.nodePodCIDRBits-f.PodCIDR.Bits(), 16)
 	if (nodeCount >= capacity && f.PodCIDR.Bits() < limits.nodePodCIDRBits) || nodeCount > capacity {
 		return fmt.Errorf("--pod-cidr %s has no /%d for each of %d nodes; choose a larger range", f.PodCIDR,
@@ -152,8 +150,8 @@ func (f Family) firstNodeAddr() netip.Addr {
 	return offsetAddr(f.NodeCIDR.Addr(), 11, 0)
 }
 
-// NodePodCIDR returns the i-th pod range for a node, counted from 0. It skips the first subnet of PodCIDR, unless that
-// is the only one.
+// NodePodCIDR returns the pod range of the i-th node, counted from 0. For 10.244.0.0/16, node 0 gets 10.244.1.0/24. If
+// PodCIDR has room for only one node, that node gets all of it.
 func (f Family) NodePodCIDR(i int) netip.Prefix {
 	bits := f.prefixLimits().nodePodCIDRBits
 	if f.PodCIDR.Bits() == bits {
@@ -162,8 +160,8 @@ func (f Family) NodePodCIDR(i int) netip.Prefix {
 	return netip.PrefixFrom(offsetAddr(f.PodCIDR.Addr(), i+1, f.PodCIDR.Addr().BitLen()-bits), bits)
 }
 
-// DNSAddr returns the address of Service kube-system/kube-dns, the tenth in the service range. In the smallest range
-// that Kubernetes accepts, which has eight addresses, it is the sixth: the last one before IPv4's broadcast address.
+// DNSAddr returns the ClusterIP of Service kube-system/kube-dns: the tenth address of the Service range, as in
+// 10.96.0.10. If the range has only eight addresses, it returns the sixth.
 func (f Family) DNSAddr() netip.Addr {
 	if tenth := offsetAddr(f.ServiceCIDR.Addr(), 10, 0); f.ServiceCIDR.Contains(tenth) {
 		return tenth
@@ -186,7 +184,7 @@ func (f Family) LoadBalancerRange() (first, last netip.Addr) {
 	return offsetAddr(f.NodeCIDR.Addr(), from, 0), offsetAddr(f.NodeCIDR.Addr(), to, 0)
 }
 
-// offsetAddr returns a + n<<shift, adding byte by byte with carry. shift must be a multiple of 8.
+// offsetAddr returns the address a + (n << shift). shift must be a multiple of 8.
 func offsetAddr(a netip.Addr, n, shift int) netip.Addr {
 	b := a.AsSlice()
 	for i := len(b) - 1 - shift/8; i >= 0 && n > 0; i-- {

@@ -79,13 +79,12 @@ func New(name, stateDir string) (Instance, error) {
 	return i, nil
 }
 
-// Names of the instance's own files.
 const (
 	stateDirRecordFile  = "state-dir"            // in RunDir; contains the path of StateDir
 	lockFile            = "lock"                 // in RunDir
 	configFile          = "instance.json"        // in StateDir
 	nodeConditionsFile  = "node-conditions.json" // in StateDir
-	ownershipMarkerFile = ".minato"              // in StateDir; keeps `minato delete` from removing foreign directories
+	ownershipMarkerFile = ".minato"              // in StateDir; `minato delete` refuses a directory without it
 )
 
 func (i Instance) statePath(file string) string { return filepath.Join(i.StateDir, file) }
@@ -94,7 +93,7 @@ func (i Instance) runPath(file string) string   { return filepath.Join(i.RunDir,
 // ControlSocket returns the path of the Unix socket on which the running instance serves HTTP.
 func (i Instance) ControlSocket() string { return i.runPath("control.sock") }
 
-// KubeconfigPath returns the path of the instance's own kubeconfig. --kubeconfig names a second copy.
+// KubeconfigPath returns the path of the kubeconfig in the state directory.
 func (i Instance) KubeconfigPath() string { return i.statePath("kubeconfig") }
 
 // LogFile returns the path of the log that the instance writes when it runs in the background.
@@ -134,8 +133,8 @@ func (i Instance) KubeContext() string {
 	return "minato-" + i.Name
 }
 
-// MakeDirs creates the state and run directories, and records the state directory's path in the run directory. It fails
-// if the state directory contains foreign files, or if the instance is running with a different one.
+// MakeDirs creates the state and run directories. It fails if the state directory is not empty and not minato's, or if
+// the instance is already running with another state directory.
 func (i Instance) MakeDirs() error {
 	if err := i.CheckStateDir(nil); err != nil {
 		return err
@@ -154,7 +153,7 @@ func (i Instance) MakeDirs() error {
 			return fmt.Errorf("%s contains %s, which is not minato's; choose another --state-dir", i.StateDir, entries[0].Name())
 		}
 
-		// Only the marker's existence matters. Sync it, so that it survives a power cut if any other file does.
+		// Sync the directory, so that a power loss cannot leave other files without the marker. Its content does not matter.
 		err = os.WriteFile(i.statePath(ownershipMarkerFile), []byte(i.Name+"\n"), 0o600)
 		if err := errors.Join(err, atomicfile.SyncDir(i.StateDir)); err != nil {
 			return fmt.Errorf("mark the state folder: %w", err)
@@ -170,8 +169,8 @@ func (i Instance) MakeDirs() error {
 	return nil
 }
 
-// CheckStateDir fails if the instance's process or pods are running with a different state directory. podsRun reports
-// whether the named instance has running pods; if it is nil, only the process is checked.
+// CheckStateDir fails if the instance's process or pods are running with a different state directory. If hasRunningPods
+// is nil, only the process is checked.
 func (i Instance) CheckStateDir(hasRunningPods func(name string) bool) error {
 	path, same := i.recordedStateDir(i.StateDir)
 	if path == "" || same {
@@ -186,8 +185,8 @@ func (i Instance) CheckStateDir(hasRunningPods func(name string) bool) error {
 		ErrAlreadyRunning, path)
 }
 
-// preferRecordedPath returns the path used at the last start if it names the same directory as dir, and dir otherwise. The
-// spelling matters, because the running containerd is identified by that path.
+// preferRecordedPath returns dir, or the path recorded at the last start if both lead to the same directory, as through
+// a symlink. The exact path matters, because the running containerd is found by the path in its arguments.
 func (i Instance) preferRecordedPath(dir string) string {
 	if path, same := i.recordedStateDir(dir); same {
 		return path
@@ -195,8 +194,8 @@ func (i Instance) preferRecordedPath(dir string) string {
 	return dir
 }
 
-// recordedStateDir returns the state directory of the last start, and whether dir is the same directory. The path is empty
-// if that directory no longer exists.
+// recordedStateDir returns the state directory that MakeDirs recorded at the last start, or "" if it no longer exists.
+// isSameDir reports whether dir leads to that directory.
 func (i Instance) recordedStateDir(dir string) (path string, isSameDir bool) {
 	record, _ := os.ReadFile(i.runPath(stateDirRecordFile))
 	last, err := os.Stat(string(record))
@@ -213,8 +212,8 @@ func (i Instance) isLocked() bool {
 	return errors.Is(err, lockfile.ErrLocked)
 }
 
-// CNISocket returns the path of the socket for CNI plugin requests. Only root may use it, because a request names a
-// namespace path that the instance enters as root.
+// CNISocket returns the path of the socket for CNI plugin requests. Only root may use it, because the instance enters
+// any network namespace that a request names.
 func (i Instance) CNISocket() string { return i.runPath("cni.sock") }
 
 // HandoverSocket returns the path of the socket over which the running process passes its listeners to a replacement.
@@ -235,8 +234,8 @@ func (i Instance) RemoveStateDir(keep ...string) error {
 		return fmt.Errorf("%s is not marked as minato's; remove it yourself if nobody needs it", i.StateDir)
 	}
 
-	// Remove the marker last, so that an interrupted removal can be retried. The marker also carries the lock of the state
-	// directory.
+	// Remove the marker file last, so that an interrupted removal can be retried, and because lockStateDir locks that
+	// file.
 	err := removeExcept(i.StateDir, append(keep, i.statePath(ownershipMarkerFile)))
 	if err == nil && len(keep) == 0 {
 		err = os.RemoveAll(i.StateDir)
@@ -267,13 +266,13 @@ func removeExcept(path string, keep []string) error {
 // Node is the configuration of one node.
 type Node struct {
 	Name  string       `json:"name"`
-	Addrs []netip.Addr `json:"addrs"` // after Complete: one of each family, in the order of Config.Families
-	// PodRangeIndex selects the node's part of the pod range, counting from 1. Zero means the node's position in
-	// Config.Nodes.
+	Addrs []netip.Addr `json:"addrs"` // one per IP family, in the order of Config.Families; filled in by Complete
+	// PodRangeIndex says which subnet of Family.PodCIDR the node's pods use, counting from 1. If it is zero, the node's
+	// position in Config.Nodes decides.
 	PodRangeIndex int `json:"podRange,omitempty"`
 
 	// The remaining fields apply only with Config.HostIsNode. State from older releases lacks them.
-	Interfaces    []string       `json:"links,omitempty"`  // the interface of each address; "" if it should not be reused
+	Interfaces    []string       `json:"links,omitempty"`  // one per address; "" means choose again at next start
 	ExplicitAddrs []netip.Addr   `json:"chosen,omitempty"` // the addresses that the user set with --node
 	PreviousAddrs []netip.Prefix `json:"former,omitempty"` // the node's earlier addresses, newest first
 }
@@ -284,10 +283,10 @@ type Config struct {
 	Nodes      []Node   `json:"nodes"`
 	HostIsNode bool     `json:"host,omitempty"` // the host is the only node (--host)
 	Families   []Family `json:"families"`       // the first one is the default for Services
-	// KubernetesVersion is the minor version used at the last start, such as 1.37. Releases with Kubernetes 1.36 do not
-	// set it.
+	// KubernetesVersion is the minor version used at the last start, such as 1.37. It is empty in state written by minato
+	// releases that shipped Kubernetes 1.36.
 	KubernetesVersion string `json:"kubernetes,omitempty"`
-	// NodesChanged is true once `minato node add` or `remove` has changed the nodes that the flags of `minato up` defined.
+	// NodesChanged is true once `minato node add` or `minato node remove` has been used.
 	NodesChanged bool `json:"nodesChanged,omitempty"`
 	// LoadBalancerRanges holds the addresses for LoadBalancer Services while no ConfigMap defines pools. If it is empty,
 	// Family.LoadBalancerRange applies. With HostIsNode there is no default, because any address could belong to another
@@ -304,7 +303,7 @@ type Config struct {
 	Ingress      route.Settings `json:"ingress,omitzero"`
 	LANAccess    bool           `json:"lanAccess,omitempty"`    // other machines may connect to the cluster
 	RegistryPort uint16         `json:"registryPort,omitempty"` // loopback port of the image registry; 0 disables it
-	Kubeconfig   string         `json:"kubeconfig,omitempty"`   // path of a second kubeconfig
+	Kubeconfig   string         `json:"kubeconfig,omitempty"`   // the file given with --kubeconfig
 	// CertificateLifetime is how long new certificates last; zero means two years.
 	CertificateLifetime time.Duration `json:"certificateLifetime,omitempty"`
 	// EventTTL is how long Events are kept; zero means an hour.
@@ -314,12 +313,12 @@ type Config struct {
 	// ShutdownGracePeriod caps the grace period of pods when the machine shuts down; zero means
 	// DefaultShutdownGracePeriod.
 	ShutdownGracePeriod time.Duration `json:"shutdownGrace,omitempty"`
-	// Publish serves the API, HTTP and HTTPS on the host's own addresses, to which a container engine forwards published
-	// ports.
+	// Publish also serves the API, HTTP and HTTPS on the host's own addresses, so that `docker run --publish` can reach
+	// them.
 	Publish bool `json:"publish,omitempty"`
 	// LANZone is the DNS zone in which other machines find Ingresses, Gateways and load balancers; empty for none.
 	LANZone string `json:"lanZone,omitempty"`
-	// NetworkPolicy is empty until the first start has seen whether the cluster has policies; see netpol.InitialMode.
+	// NetworkPolicy is the enforcement mode. If it is empty, the first start chooses one; see netpol.InitialMode.
 	NetworkPolicy netpol.Mode `json:"networkPolicy,omitempty"`
 	// KeepDeadConnections leaves the connections to pods on a dead node open.
 	KeepDeadConnections bool `json:"keepDeadConnections,omitempty"`
@@ -384,7 +383,7 @@ func (i Instance) LoadNodeConditions() (conditions map[string]string, err error)
 	return conditions, nil
 }
 
-// SaveNodeConditions saves the conditions of the nodes, such as "stopped", by name for the next start.
+// SaveNodeConditions saves each node's condition, such as "stopped", for the next start. The key is the node name.
 func (i Instance) SaveNodeConditions(conditions map[string]string) error {
 	return writeJSON(i.statePath(nodeConditionsFile), conditions)
 }
@@ -392,8 +391,7 @@ func (i Instance) SaveNodeConditions(conditions map[string]string) error {
 // keyLen is the length of a key for HMAC-SHA256.
 const keyLen = 32
 
-// HeartbeatKey returns the key with which agents sign their heartbeats. All agents of an instance get it from here when
-// they start.
+// HeartbeatKey returns the key with which the instance's nodes sign their heartbeats.
 func (i Instance) HeartbeatKey() ([]byte, error) { return i.loadOrCreateKey("heartbeat") }
 
 // MirrorKey returns the key with which containerd authenticates to the image mirror. The mirror needs a key because any
@@ -417,7 +415,6 @@ func (i Instance) loadOrCreateKey(purpose string) ([]byte, error) {
 	return key, atomicfile.Write(file, key)
 }
 
-// writeJSON writes v as JSON, atomically.
 func writeJSON(file string, v any) error {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {

@@ -56,10 +56,10 @@ func (i Instance) Lock() (unlock func(), err error) {
 	return func() { state.Close(); f.Close() }, nil
 }
 
-// lockStateDir prevents two containers from sharing a state directory. The main lock cannot do that, because it is in
-// the run directory, of which each container has its own. The file is nil if the state directory does not exist yet.
+// lockStateDir keeps two containers from using the same state directory. The lock in the run directory cannot, because
+// each container has its own /run. It returns a nil file if the state directory does not exist yet.
 func (i Instance) lockStateDir() (*os.File, error) {
-	// Retry, because a forked child of the previous holder keeps its locks until it calls exec.
+	// Retry, because a process that the previous holder has just forked inherits the lock until it calls exec.
 	const attempts, pause = 50, 20 * time.Millisecond
 	for attempt := range attempts {
 		// Lock the marker file, not the directory, which other users could open and lock too.
@@ -75,8 +75,8 @@ func (i Instance) lockStateDir() (*os.File, error) {
 	return nil, i.stateDirInUseError()
 }
 
-// ReserveStateDir excludes other containers from the state directory until this process exits or calls release. Unlike
-// Lock, the reservation also covers the handover from one process to the next.
+// ReserveStateDir keeps other containers from using the state directory until this process exits or calls release. The
+// container's init holds it, so it has no gap when Lock passes from an old process to a new one.
 func (i Instance) ReserveStateDir() (release func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(i.StateDir), 0o755); err != nil {
 		return nil, fmt.Errorf("make the parent of the state folder: %w", err)

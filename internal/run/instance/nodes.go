@@ -19,12 +19,12 @@ func (c Config) NodeNames() (names []string) {
 	return names
 }
 
-// podRangeIndex returns the 1-based index of the i-th node's part of the pod range. Config.Nodes is sorted by this
-// index.
+// podRangeIndex returns which subnet of the pod range the i-th node uses, counting from 1. Config.Nodes is sorted by
+// it.
 func (c Config) podRangeIndex(i int) int { return cmp.Or(c.Nodes[i].PodRangeIndex, i+1) }
 
-// MinStateVersion returns the lowest StateVersion that can represent c, so that older releases reject only state that
-// they would misread.
+// MinStateVersion returns the oldest StateVersion that can represent c. Saving with that version lets older releases
+// keep reading the state whenever possible.
 func (c Config) MinStateVersion() int {
 	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.PodRangeIndex != 0 }) {
 		return 2
@@ -34,7 +34,7 @@ func (c Config) MinStateVersion() int {
 
 // editNodes returns c with edit applied to a copy of its nodes. Every remaining node keeps its pod range.
 func (c Config) editNodes(edit func([]Node) []Node) Config {
-	// Make each index explicit, because the edit may shift the positions.
+	// A PodRangeIndex of zero depends on the node's position, which the edit may change. Store the actual index first.
 	nodes := slices.Clone(c.Nodes)
 	for i := range nodes {
 		nodes[i].PodRangeIndex = c.podRangeIndex(i)
@@ -43,7 +43,7 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 	c.Nodes = edit(nodes)
 	c.NodesChanged = true
 
-	// Clear the indexes that match the position, so that older releases can read the state; see MinStateVersion.
+	// Reset PodRangeIndex to zero where it equals the node's position, so that older releases can still read the state.
 	for i := range c.Nodes {
 		if c.Nodes[i].PodRangeIndex == i+1 {
 			c.Nodes[i].PodRangeIndex = 0
@@ -52,8 +52,8 @@ func (c Config) editNodes(edit func([]Node) []Node) Config {
 	return c
 }
 
-// WithNode returns c with n added. The node gets the first free pod range, and the first free name and addresses unless
-// n specifies them.
+// WithNode returns c with n added. The node gets the first free pod range. If n has no name or no addresses, it gets
+// the first free ones.
 func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 	if c.HostIsNode {
 		return c, n, errors.New("with --host, this machine is the only node; more nodes need a cluster without --host")
@@ -70,7 +70,7 @@ func (c Config) WithNode(n Node) (_ Config, added Node, err error) {
 		}
 	}
 
-	// The nodes are sorted by pod range, so the first gap is the first free range. A node inserted there gets it.
+	// Find the first unused pod range. The nodes are sorted by pod range, so its index is also where to insert the node.
 	freeIndex := 0
 	for freeIndex < len(c.Nodes) && c.podRangeIndex(freeIndex) == freeIndex+1 {
 		freeIndex++
@@ -127,7 +127,7 @@ func (i Instance) RemovedNodes(c Config) (removed []string, err error) {
 	return removed, nil
 }
 
-// ErrNodesChanging means that another process holds LockNodes.
+// ErrNodesChanging means that another process is adding or removing a node; see LockNodes.
 var ErrNodesChanging = errors.New("another `minato node add` or `remove` is at work; wait for its end")
 
 // LockNodes serializes commands that add or remove nodes. The lock is held until unlock is called or the process exits.

@@ -12,6 +12,6 @@ func ShutdownUnit(i Instance) string { return "minato-pods-" + i.Name + ".servic
 // has two processes during a replacement.
 func ScopeUnit(i Instance, pid int) string { return fmt.Sprintf("minato-%s-%d.scope", i.Name, pid) }
 
-// BinarySymlink returns the path of the symlink to the binary that ShutdownUnit runs. deploy/package/clusters also
-// reads it.
+// BinarySymlink returns the path of a symlink to the minato binary. The shutdown unit and deploy/package/clusters use
+// it.
 func BinarySymlink(i Instance) string { return i.runPath("minato") }

@@ -56,7 +56,7 @@ func (c Config) checkZone() error {
 	return nil
 }
 
-// zoneOwnersFile stores the owners of contested names; see lanzone.Zone.ContestedOwners.
+// zoneOwnersFile records which namespace owns each DNS name that several namespaces claim.
 const zoneOwnersFile = "lan-zone.json"
 
 // LoadZoneOwners returns the owners that SaveZoneOwners last wrote, or nil if there are none.
@@ -71,7 +71,7 @@ func (i Instance) LoadZoneOwners() (owners map[string]string, err error) {
 	return owners, err
 }
 
-// SaveZoneOwners saves the namespace of each contested name of the zone for the next start.
+// SaveZoneOwners saves, for the next start, which namespace owns each DNS name that several namespaces claim.
 func (i Instance) SaveZoneOwners(owners map[string]string) error {
 	return writeJSON(i.statePath(zoneOwnersFile), owners)
 }

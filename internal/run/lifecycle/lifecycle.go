@@ -96,8 +96,8 @@ func (p *Process) Shutdown() {
 
 // Wait blocks until the process has stopped, and returns the error of the component that stopped it, if any.
 //
-// If a successor connects to the handover socket at path, this process stops everything except serving clients. It
-// serves them from its last state until the successor is ready and awaitRelease returns.
+// If a new process connects to the handover socket at path, only the components started with Serve keep running. They
+// are stopped once the new process is ready, and awaitRelease is then called to wait for their sockets to close.
 func (p *Process) Wait(path string, awaitRelease func()) error {
 	stopWork := func() {
 		p.Stop()

@@ -55,22 +55,17 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 
 	var routers []netip.Addr
 	for i, f := range families {
-		p := addrPreference(cfg, previous, i)
-		network, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, p)
+		preferred := addrPreference(cfg, previous, i)
+		network, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, preferred)
 		if err != nil {
 			return cfg, nil, err
 		}
 
 		addr := network.Addr.Addr()
-		previousIndex := slices.IndexFunc(updated.PreviousAddrs, func(p netip.Prefix) bool { return p.Addr() == addr })
-		if previousIndex >= 0 { // the host is back at an earlier address
-			updated.PreviousAddrs = slices.Delete(updated.PreviousAddrs, previousIndex, previousIndex+1)
-		} else if addr != p.Addr && p.Interface != "" { // the host has a new address, so remember the old one
-			updated.PreviousAddrs = slices.Insert(updated.PreviousAddrs, 0, netip.PrefixFrom(p.Addr, f.NodeCIDR.Bits()))
-		}
+		updated.PreviousAddrs = updateAddrHistory(updated.PreviousAddrs, addr, preferred, f.NodeCIDR.Bits())
 
-		// Do not remember a newly chosen virtual interface, such as a VPN. The node would stay on it at later starts.
-		if network.IsVirtual && network.Interface != p.Interface {
+		// Do not record a newly chosen virtual interface, such as a VPN, or later starts would keep preferring it.
+		if network.IsVirtual && network.Interface != preferred.Interface {
 			network.Interface = ""
 		}
 
@@ -86,10 +81,24 @@ func ConfigureHostNode(cfg instance.Config) (instance.Config, []netip.Addr, erro
 	return cfg, routers, nil
 }
 
-// maxPreviousAddrs limits the addresses that a node remembers.
+// updateAddrHistory updates the list of the node's former addresses, newest first, given that the node now has addr.
+// last holds the address and interface of the last start, and lastBits the prefix length of that address.
+func updateAddrHistory(
+	history []netip.Prefix, addr netip.Addr, last nodes.AddrPreference, lastBits int,
+) []netip.Prefix {
+	if i := slices.IndexFunc(history, func(p netip.Prefix) bool { return p.Addr() == addr }); i >= 0 {
+		return slices.Delete(history, i, i+1) // the host is back at a former address
+	}
+	if addr != last.Addr && last.Interface != "" { // the host has a new address, so remember the old one
+		return slices.Insert(history, 0, netip.PrefixFrom(last.Addr, lastBits))
+	}
+	return history
+}
+
+// maxPreviousAddrs is the maximum length of Node.PreviousAddrs.
 const maxPreviousAddrs = 8
 
-// addrPreference returns the node's last address and interface in cfg.Families[family], to be preferred over others.
+// addrPreference returns the address and interface that the node last used in the IP family cfg.Families[family].
 func addrPreference(cfg instance.Config, node instance.Node, family int) nodes.AddrPreference {
 	p := nodes.AddrPreference{PreviousAddrs: node.PreviousAddrs}
 	for _, a := range node.Addrs {
@@ -158,7 +167,7 @@ func WatchAddresses(ctx context.Context, cfg instance.Config, board *status.Boar
 			err = fmt.Errorf("%w: %v instead of %v", ErrAddressChanged, current.Nodes[0].Addrs, node.Addrs)
 		}
 
-		// Give the old address some time to return. After that, switch if the host has another one; otherwise keep waiting.
+		// Wait addrChangeTimeout for the old address to return. After that, switch as soon as the host has another address.
 		if missingSince.IsZero() {
 			log.Warn("this machine has lost its address", "address", node.Addrs, "error", err)
 			missingSince = time.Now()
@@ -187,8 +196,8 @@ func NewNeighbors(hostAddrs []netip.Addr, onChange func(map[netip.Addr]string), 
 	})
 }
 
-// probeMACAddrs returns the MAC address of each of addrs that is in use. It probes on the interface of the host address
-// of the same IP family.
+// probeMACAddrs asks the LAN which of addrs are in use, and returns the MAC address of each owner. Each probe is sent
+// from the interface of the host address in the same IP family.
 func probeMACAddrs(ctx context.Context, hostAddrs, addrs []netip.Addr) (map[netip.Addr]lan.MAC, error) {
 	ownersByAddr := map[netip.Addr]lan.MAC{}
 	for _, hostAddr := range hostAddrs {

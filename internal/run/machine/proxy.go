@@ -12,7 +12,7 @@ import (
 	"minato/internal/run/instance"
 )
 
-// privateRanges is the NO_PROXY entry that covers ServiceCIDRs added while the instance runs.
+// privateRanges is added to NO_PROXY, so that ServiceCIDRs created after startup bypass the proxy too.
 const privateRanges = "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,fc00::/7"
 
 // BypassProxy excludes cluster-internal connections from HTTPS_PROXY and HTTP_PROXY. Like k3s, it extends NO_PROXY,
@@ -22,15 +22,15 @@ func BypassProxy(cfg instance.Config) error {
 		return nil
 	}
 
-	// Build two lists. Child processes inherit the user's entries plus the nodes. Only this process also gets
-	// clusterEntries, so that containerd still uses the proxy for a company's registry at a private address.
+	// Child processes get a short NO_PROXY: the user's entries plus the nodes. Only this process also gets clusterEntries.
+	// Those include all private ranges, where containerd may need the proxy to reach a company's registry.
 	inherited := strings.FieldsFunc(cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
 		func(r rune) bool { return r == ',' })
 	clusterEntries := []string{privateRanges, ".svc", "." + cfg.ClusterDomain}
 	for i, f := range cfg.Families {
 		clusterEntries = append(clusterEntries, f.PodCIDR.String(), f.ServiceCIDR.String())
 		nodes := f.NodeCIDR.String()
-		if cfg.HostIsNode { // the rest of the subnet is outside the cluster
+		if cfg.HostIsNode { // list only the node's address, because its subnet is the user's LAN
 			nodes = cfg.Nodes[0].Addrs[i].String()
 		}
 		if !slices.Contains(inherited, nodes) {
@@ -38,7 +38,7 @@ func BypassProxy(cfg instance.Config) error {
 		}
 	}
 
-	// net/http reads NO_PROXY only once. Set the long list, force that read, and then leave the short list behind.
+	// net/http reads NO_PROXY once and caches it. Make it read the full list, and then set the short list for children.
 	if err := os.Setenv("NO_PROXY", strings.Join(slices.Concat(inherited, clusterEntries), ",")); err != nil {
 		return fmt.Errorf("set NO_PROXY: %w", err)
 	}

@@ -13,9 +13,8 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// AwaitNetwork calls configure, and retries it while the host has no network, until ctx is done. It waits only if the
-// instance already exists. While waiting, it holds the instance lock so that `minato down` can stop it, and answers all
-// control requests with the reason.
+// AwaitNetwork calls configure. If an existing instance finds no network, it retries until ctx is done. Meanwhile it
+// holds the instance lock, so that `minato down` can stop the process, and tells control socket clients why it waits.
 func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.Writer,
 	configure func() (instance.Config, error)) (instance.Config, error) {
 	cfg, reason := configure()
@@ -28,7 +27,7 @@ func AwaitNetwork(ctx context.Context, inst instance.Instance, uid int, out io.W
 
 	unlock, err := inst.Lock()
 	if err != nil {
-		return cfg, reason // another process already holds the instance
+		return cfg, reason // the instance is probably running already
 	}
 	defer unlock()
 

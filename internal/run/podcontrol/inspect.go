@@ -17,7 +17,7 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// handleInspect writes the requested detail of the node as JSON. Package report defines the subjects.
+// handleInspect writes one piece of the node's state as JSON. subject is a constant such as report.InspectPools.
 func (s *Server) handleInspect(_ context.Context, subject string, params url.Values, w io.Writer) error {
 	out := json.NewEncoder(w)
 	if subject == report.InspectPools {
@@ -81,9 +81,9 @@ func parseFrontendParams(params url.Values) (f explain.Frontend, client netip.Ad
 	return f, client, err
 }
 
-// poolConfig returns the load balancer configuration for the CLI. It returns nil if any pool comes from an
-// IPAddressPool, which the CLI can read itself. Unless includeBGP is set, it also returns nil if any pool is
-// advertised.
+// poolConfig returns the load balancer pools for the CLI. It returns nil if any pool comes from an IPAddressPool
+// object, because the CLI reads those from the API. Without includeBGP, it also returns nil if any pool has Advertised
+// set.
 func (p *Process) poolConfig(includeBGP bool) *report.Pools {
 	if p.Node == nil {
 		return nil

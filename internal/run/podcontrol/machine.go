@@ -46,8 +46,8 @@ func (p *Process) readKernelSettings() (settings report.Machine, err error) {
 	return settings, nil
 }
 
-// strictRPFilterInterface returns the interface that leads to a, if rp_filter on it drops packets from routed clients,
-// and "" otherwise. That happens if the filter is strict and the default route uses a different interface.
+// strictRPFilterInterface returns the interface of a's network if it has strict rp_filter and lacks the default route.
+// Such an interface drops packets from clients in other subnets. Otherwise the result is "".
 func strictRPFilterInterface(a netip.Addr) string {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	uplinkIndex, _ := netns.NS{}.Uplink(false)
@@ -69,7 +69,7 @@ func strictRPFilterInterface(a netip.Addr) string {
 	return link.Attrs().Name
 }
 
-// readSysctl reads an integer kernel parameter. As with sysctl(8), a slash in name represents a literal dot.
+// readSysctl reads an integer kernel parameter. As in sysctl(8), a dot in an interface name is written as "eth0/100".
 func readSysctl(name string) (value int, ok bool) {
 	text, _ := os.ReadFile("/proc/sys/" + strings.NewReplacer(".", "/", "/", ".").Replace(name))
 	value, err := strconv.Atoi(strings.TrimSpace(string(text)))

@@ -60,7 +60,7 @@ func (g gaugeWriter) writeMetalLBAnnouncements(s *model.Snapshot) {
 func (g gaugeWriter) writeMetalLBPools(pools []report.Pool) {
 	type series struct{ pool, prefix string }
 	size, used := map[series]float64{}, map[series]float64{}
-	// Count each range twice: in the pool's total, which has no name prefix, and under "ipv4_" or "ipv6_".
+	// Add each range to two metrics: the pool's total (empty prefix), and its IP family's ("ipv4_" or "ipv6_").
 	for _, p := range pools {
 		for _, prefix := range []string{"", strings.ToLower(p.Family()) + "_"} {
 			size[series{p.Name, prefix}] += float64(p.Size)

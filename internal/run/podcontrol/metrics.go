@@ -110,8 +110,8 @@ func (g gaugeWriter) writeHealth(r report.Pod, class string) {
 	}
 }
 
-// writeDNSEndpointCount writes the number of cluster DNS endpoints, whichever DNS server they run. If the Service kube-dns does not
-// exist, it uses the first Service with port 53 in the same namespace, because RKE2 uses a different name.
+// writeDNSEndpointCount writes the number of endpoints of the cluster's DNS Service. If there is no Service kube-dns,
+// as in RKE2, it uses the first Service in kube-system that has port 53.
 func (g gaugeWriter) writeDNSEndpointCount(s *model.Snapshot) {
 	svc := s.Service(model.DNSService)
 	for other := range s.ServicesInNamespace(model.DNSService.Namespace) {
@@ -139,8 +139,8 @@ func countServingAddrs(svc *model.Service, protocol model.Protocol) float64 {
 	return float64(len(addrs))
 }
 
-// writeAgentReadiness writes the number of ready agents, and the Ready nodes that lack one. It relies on the API, because
-// agents cannot be scraped while kube-proxy holds their port.
+// writeAgentReadiness writes the number of ready agents, and the Ready nodes that lack one. The data comes from the
+// API, because Prometheus cannot scrape an agent while kube-proxy holds the metrics port.
 func (g gaugeWriter) writeAgentReadiness(s *model.Snapshot) {
 	ready := 0
 	for n := range s.Nodes() {

@@ -31,14 +31,14 @@ type Process struct {
 	Components   []string
 	IngressClass string            // the class of Ingresses that the process serves
 	ProxyService model.ServiceName // the Service that exposes the Ingress pods
-	Standby      bool              // see report.Pod
+	Standby      bool              // a newer agent has taken over the node
 	CheckReady   func() error      // returns an error until the initial sync is complete
 	APIDenials   *kube.APIErrors
 
 	Node           *node.Node // nil while the process does not serve
 	Board          *status.Board
 	IsLeader       *atomic.Bool
-	UsesController bool                     // see report.Pod
+	UsesController bool                     // a controller pod does the leader's work
 	Proxy          *model.KubeProxySettings // nil if the proxy component is disabled
 	// SendsHeartbeats reports whether an agent sends heartbeats now.
 	SendsHeartbeats func() bool
@@ -124,8 +124,8 @@ func (s *Server) handleDiff(ctx context.Context, _ controlsocket.Query, w io.Wri
 	return 0, json.NewEncoder(w).Encode(differences)
 }
 
-// handleFlows writes one JSON object per flow and line. The CLI adds client pod names, because agents may not read
-// pods.
+// handleFlows writes the flows as JSON, one per line. The CLI adds the names of client pods, because agents have no
+// RBAC permission to read pods.
 func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Writer) error {
 	p, err := s.requireProxyProcess()
 	if err != nil {
@@ -155,7 +155,7 @@ func (s *Server) handleFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 		return err
 	}
 
-	// End the list with a marker. Its reason is shown if the list is empty.
+	// End the list with an EventEnd record. If there were no flows, the CLI prints the record's Reason instead.
 	svc := p.Node.Snapshot().Service(filter)
 	return json.NewEncoder(w).Encode(flows.Flow{Event: report.EventEnd, Reason: printer.EmptyListMessage(svc)})
 }

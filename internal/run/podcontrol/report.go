@@ -16,7 +16,7 @@ import (
 	"minato/internal/sys/version"
 )
 
-// notReadyProblemName is the name under which a report lists the error of Process.CheckReady.
+// notReadyProblemName labels the problem that a report lists when Process.CheckReady fails.
 const notReadyProblemName = "not ready"
 
 // buildReport collects the current state of the process for `minato status`.
@@ -67,7 +67,7 @@ func (p *Process) buildReport() report.Pod {
 
 	for _, c := range report.ComponentStatuses(p.Board, snapshot) {
 		switch {
-		case !r.Leader && isLeaderComponent(c.Component): // stale entries from when this process was the leader
+		case !r.Leader && isLeaderComponent(c.Component): // skip: left over from when this process was the leader
 		case p.isBlockedByKubeProxy(c): // expected until kube-proxy is removed, so only a warning
 			r.Warnings = append(r.Warnings, report.ComponentError{
 				Node:  c.Node,
@@ -124,13 +124,13 @@ func linkDownWarnings(s *model.Snapshot, node string) (warnings []report.Compone
 	return warnings
 }
 
-// isBlockedByKubeProxy reports whether a component fails only because kube-proxy still holds the health check node ports.
-// That is expected between installation and cutover, and kube-proxy answers the checks meanwhile.
+// isBlockedByKubeProxy reports whether a component fails only because kube-proxy still holds the health check node
+// ports. That is expected between installation and cutover, and kube-proxy answers the checks meanwhile.
 func (p *Process) isBlockedByKubeProxy(c report.ComponentStatus) bool {
 	if c.Component != "health" || !strings.Contains(c.Error, syscall.EADDRINUSE.Error()) {
 		return false
 	}
-	places, _ := kubeproxy.FindLeftovers(p.Node.Netns()) // if the lookup fails, the component's error stands
+	places, _ := kubeproxy.FindLeftovers(p.Node.Netns()) // on an error, assume that kube-proxy is not the cause
 	return len(places) > 0
 }
 

@@ -12,18 +12,18 @@ import (
 	"minato/internal/source/kube"
 )
 
-// sandbox is a pod sandbox with the last known version of its Pod, because containers may outlive the Pod object.
+// sandbox is a pod sandbox together with a copy of its Pod. The copy is needed because containers may outlive the Pod.
 type sandbox struct {
 	model.Sandbox
-	pod *kube.PolicySubject // nil while it is unknown
+	pod *kube.PolicySubject // nil until the Pod has been seen
 }
 
 // podIndex maps IP addresses to the pods that own them, and tracks which addresses have changed.
 type podIndex struct {
-	pods, namespaces *kube.Tracker[kube.PolicySubject] // nil without policies
+	pods, namespaces *kube.Tracker[kube.PolicySubject] // nil while the cluster has no NetworkPolicies
 
 	dnsAddrs         []netip.Addr
-	nodesByProxyAddr map[netip.Addr]string // the node name for each proxy source address
+	nodesByProxyAddr map[netip.Addr]string // node names, by the source address of their Ingress proxy
 	proxyPods        []netpol.VirtualPod   // as of the last takeChanges
 
 	sandboxesByID   map[string]*sandbox
@@ -96,8 +96,8 @@ func (m *podIndex) removeSandbox(id string) {
 
 func (m *podIndex) isPodKnown(id string) bool { return m.sandboxesByID[id].pod != nil }
 
-// takeChanges returns the members that have changed since the last call, by address. A nil member is a deletion. While
-// pods are not watched, there are only deletions.
+// takeChanges returns the pods that have changed since the last call, by address. A nil value means that no known pod
+// has the address any longer. While pods are not watched, all values are nil.
 func (m *podIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*policy.Member {
 	changes := map[netip.Addr]*policy.Member{}
 	if m.pods != nil {
@@ -105,7 +105,7 @@ func (m *podIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*po
 			m.markStale(m.sandboxesByPod[name])
 		}
 
-		// A member includes its namespace's labels, so a changed namespace affects all pods in it.
+		// Policies select pods by namespace labels too, so a changed namespace affects all pods in it.
 		namespaces := m.namespaces.TakeChanges()
 		if len(namespaces) > 0 {
 			for name, sandboxes := range m.sandboxesByPod {
@@ -115,7 +115,8 @@ func (m *podIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*po
 			}
 		}
 
-		// Rebuild the virtual pods of DNS and the Ingress proxy if a namespace or the proxy has changed.
+		// DNS and the Ingress proxy appear to policies as virtual pods. Rebuild those if a namespace or the proxy has
+		// changed.
 		if len(namespaces) > 0 || !reflect.DeepEqual(proxyPods, m.proxyPods) {
 			m.proxyPods = proxyPods
 			m.addVirtualPods(changes)
@@ -126,7 +127,7 @@ func (m *podIndex) takeChanges(proxyPods []netpol.VirtualPod) map[netip.Addr]*po
 		changes[a] = m.memberFor(m.sandboxesByAddr[a])
 	}
 
-	// Use a new map, because a cleared one would keep its largest size.
+	// Replace the map instead of clearing it, because Go maps never shrink.
 	if len(m.staleAddrs) > 0 {
 		m.staleAddrs = map[netip.Addr]bool{}
 	}
@@ -141,7 +142,7 @@ func (m *podIndex) markStale(sandboxes []*sandbox) {
 	}
 }
 
-// memberFor returns the policy member for a sandbox, or nil if the sandbox is gone or its pod is unknown.
+// memberFor returns the labels and ports by which policies select a sandbox, or nil if s is nil or its Pod is unknown.
 func (m *podIndex) memberFor(s *sandbox) *policy.Member {
 	if s == nil || m.pods == nil {
 		return nil

@@ -42,15 +42,15 @@ type Enforcer struct {
 	*kernel.Applier
 	cfg             Config
 	policies        *kube.Tracker[kube.Policy]
-	syncNeeded      wake.Signal // triggers a sync
-	syncFinished    wake.Signal // triggers maintenance and reporting after a sync
-	statusPublished wake.Signal // the result of Engine may have changed
+	syncNeeded      wake.Signal
+	syncFinished    wake.Signal
+	statusPublished wake.Signal
 	ctx             context.Context
 	cancel          context.CancelFunc
 	watches         sync.WaitGroup
 
 	mu              sync.Mutex
-	knownPolicies   map[model.ObjectName]*model.NetworkPolicy // before expandProxyRules
+	knownPolicies   map[model.ObjectName]*model.NetworkPolicy // as read from the API, without rules for the proxy
 	proxyListeners  netpol.ProxyListeners
 	pendingPolicies map[model.ObjectName]*model.NetworkPolicy // not yet passed to the Applier
 	podIndex        *podIndex
@@ -95,11 +95,11 @@ func (e *Enforcer) Close() {
 	e.Applier.Close()
 }
 
-// Attach applies the policies to a new sandbox on all nodes. If it fails, the pod must not start. It fails only in the
-// mode enforce.
+// Attach applies the policies to a new sandbox on all nodes. If it returns an error, the pod must not start. Errors are
+// returned only in Enforce mode.
 //
-// Attach waits up to two seconds for the sandbox's Pod, because the mirror Pod of a static pod arrives a moment late.
-// If there is still no Pod, as for a trial sandbox, the sandbox has no connectivity until one appears.
+// Attach waits up to two seconds for the sandbox's Pod object, because the mirror Pod of a static pod arrives late. A
+// sandbox without a Pod object has no connectivity until one appears.
 func (e *Enforcer) Attach(ctx context.Context, s model.Sandbox) error {
 	const attempts, pause = 20, 100 * time.Millisecond
 	podKnown, err := e.attachAndSync(ctx, s)
@@ -151,7 +151,6 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	// Let runMaintenance report the result.
 	defer func() {
 		e.syncErr = err
 		e.syncFinished.Notify()
@@ -162,7 +161,7 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	}
 
 	changed := e.policies.TakeChanges()
-	// In the mode off, the Applier gets no policies at all.
+	// With enforcement turned off, pass no policies to the kernel.
 	if e.cfg.Mode == netpol.Off {
 		return e.Update(policy.Changes{})
 	}
@@ -178,7 +177,6 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 		}
 	}
 
-	// Pods and namespaces are watched only while policies exist.
 	if len(e.knownPolicies) > 0 {
 		if err := e.awaitPodsAndNamespaces(ctx); err != nil {
 			return err
@@ -199,8 +197,8 @@ func (e *Enforcer) syncLocked(ctx context.Context) (err error) {
 	return e.Update(changes)
 }
 
-// expandProxyRules adds the rules for the Ingress proxy to the pending policies. If the proxy's listeners have changed,
-// it first marks the affected policies as pending.
+// expandProxyRules adds egress rules to each pending policy that allows traffic to the Ingress proxy, so that the
+// proxy's node addresses are allowed too. If the proxy's listeners have changed, it queues the affected policies again.
 func (e *Enforcer) expandProxyRules() {
 	proxyPods := netpol.ProxyPodsWithListeners(e.cfg.Source.Current())
 	listeners := netpol.NewProxyListeners(proxyPods, e.podIndex.namespaceLabels)
@@ -220,7 +218,8 @@ func (e *Enforcer) expandProxyRules() {
 	}
 }
 
-// awaitPodsAndNamespaces watches pods and namespaces, and waits until they and the snapshot are up to date.
+// awaitPodsAndNamespaces starts watching pods and namespaces if necessary. It waits until both have caught up and the
+// Ingresses have synced.
 func (e *Enforcer) awaitPodsAndNamespaces(ctx context.Context) error {
 	if e.stopPodWatches == nil {
 		pods := kube.TrackPods(e.syncNeeded.Notify)
@@ -239,7 +238,7 @@ func (e *Enforcer) awaitPodsAndNamespaces(ctx context.Context) error {
 		return err
 	}
 
-	// The Ingress classes determine which pods the proxy represents. This loop waits only at startup.
+	// Policies match the Ingress proxy as virtual pods, which depend on the Ingress classes. This waits only at startup.
 	for !e.cfg.Source.Current().IngressesSynced {
 		if err := wake.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return fmt.Errorf("wait for the classes of Ingresses: %w", err)
@@ -248,7 +247,7 @@ func (e *Enforcer) awaitPodsAndNamespaces(ctx context.Context) error {
 	return nil
 }
 
-// Run programs each change until ctx ends.
+// Run applies policy and pod changes to the kernel until ctx is done.
 func (e *Enforcer) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -269,7 +268,6 @@ func (e *Enforcer) Run(ctx context.Context) error {
 // and reports status. While policies exist, it runs every second.
 func (e *Enforcer) runMaintenance(ctx context.Context) {
 	r := newReporter(e)
-	// Start recording Events now, and stop on return.
 	defer r.events.Start(ctx)()
 
 	var reconcileTimer <-chan time.Time

@@ -16,7 +16,6 @@ import (
 	"minato/internal/text/plural"
 )
 
-// statusRowName names the Enforcer in `minato status`.
 const statusRowName = "network policies"
 
 // Engine returns the enforcement state that `minato explain` needs.
@@ -29,7 +28,6 @@ func (e *Enforcer) Engine() *netpol.EngineState {
 	return engine
 }
 
-// Count returns the number of policies.
 func (e *Enforcer) Count() int { return e.policies.Len() }
 
 // Warning returns a warning if the cluster has policies but the mode does not enforce them, and "" otherwise.
@@ -58,8 +56,8 @@ func newReporter(e *Enforcer) *reporter {
 	}
 }
 
-// publishFindings updates the status board, including err or the last sync error. It returns true if no maintenance is
-// needed until the next change.
+// publishFindings shows the last sync error, or else err, and any warnings on the status board. idle is true if there
+// are neither errors nor policies, so that periodic maintenance can pause.
 func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 	r.mu.Lock()
 	err = cmp.Or(r.syncErr, err)
@@ -93,7 +91,8 @@ func (r *reporter) publishFindings(ctx context.Context, err error) (idle bool) {
 	return err == nil && r.policies.Len() == 0
 }
 
-// reportOversizedPolicies records Events and returns findings for the policies that fail closed because they are too large.
+// reportOversizedPolicies records Events and returns findings for the policies that fail closed because they are too
+// large.
 func (r *reporter) reportOversizedPolicies() (findings []status.Observation) {
 	problems := events.ProblemsByObject{}
 	var texts []string
@@ -114,11 +113,11 @@ func (r *reporter) reportOversizedPolicies() (findings []status.Observation) {
 	return findings
 }
 
-// publishEngineState keeps the engine annotation on the DNS Service up to date until ctx is done. It has its own
-// goroutine, because a webhook may delay the write.
+// publishEngineState records the enforcement state in an annotation of the DNS Service, for clients that can reach only
+// the API. It runs in its own goroutine until ctx is done, because a webhook may delay the write.
 func (e *Enforcer) publishEngineState(ctx context.Context) {
 	var published *netpol.EngineState
-	var publishedOn *model.Service // the Service at the last write; nil before the first
+	var publishedOn *model.Service // the DNS Service as of the last write; nil before the first write
 	var retry <-chan time.Time
 	for {
 		select {
@@ -134,13 +133,10 @@ func (e *Enforcer) publishEngineState(ctx context.Context) {
 			engine = e.Engine()
 		}
 
-		// Write at least once, and again if the state changes. A changed Service may have lost the annotation, so write then
-		// too, unless there is no annotation to keep.
+		// Any update of the Service may have removed the annotation, so write it again then.
 		dnsService := e.cfg.Source.Current().Service(model.DNSService)
-		upToDate := publishedOn != nil &&
-			reflect.DeepEqual(engine, published) &&
-			(dnsService == publishedOn || engine == nil)
-		if upToDate {
+		mayHaveLostAnnotation := engine != nil && dnsService != publishedOn
+		if publishedOn != nil && reflect.DeepEqual(engine, published) && !mayHaveLostAnnotation {
 			continue
 		}
 

@@ -15,7 +15,8 @@ import (
 // slowStepDelay is how long a step may take before the user is told about it.
 const slowStepDelay = time.Second
 
-// defaultStepTimeout is the last resort for a step that hangs. Waits that can name their cause use shorter timeouts.
+// defaultStepTimeout ends a step that hangs. It is long, so that more specific timeouts with better messages fire
+// first.
 const defaultStepTimeout = 15 * time.Minute
 
 // Reporter prints progress messages. It is safe for concurrent use.
@@ -38,7 +39,7 @@ func New(w io.Writer) *Reporter {
 func (p *Reporter) Printf(format string, a ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Fprintf(p.w, format+"\n", a...) // errors are ignored: the command continues without a reader
+	fmt.Fprintf(p.w, format+"\n", a...) // ignore write errors, so that a closed terminal does not stop the command
 }
 
 // Step runs f and prints its duration. If f is slow, Step first prints that it is waiting. If f hangs, Step returns an

@@ -10,9 +10,8 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// Gate connects the API server to the parts of the instance that start later: Service tunnels and control requests. It
-// holds tunnel connections until startup has finished, so that replacing the process delays clients instead of refusing
-// them.
+// Gate is the API server's handle for Service tunnels and control requests, which become available only after the API
+// server has started. Tunnel connections wait until Open, so that a restart delays clients instead of refusing them.
 type Gate struct {
 	services       tunnel.ServiceDialer
 	controlHandler atomic.Pointer[http.ServeMux]
@@ -34,7 +33,7 @@ func (g *Gate) awaitOpen(ctx context.Context) error {
 	case <-g.opened:
 	case <-g.stopped:
 	}
-	// An open gate takes precedence over a stop, because a process that is being replaced still connects its last clients.
+	// Check g.opened first, even after a stop, because a process that is being replaced must still serve its last clients.
 	select {
 	case <-g.opened:
 		return nil

@@ -22,7 +22,7 @@ import (
 	"minato/internal/sys/tunnel"
 )
 
-// Ports holds the listeners of --publish. Without that flag, it stays empty.
+// Ports holds the host ports that --publish opens for the API, HTTP and HTTPS. Without that flag, it has no listeners.
 type Ports struct {
 	Process *lifecycle.Process
 	Sockets *handover.Set
@@ -60,8 +60,8 @@ func (p *Ports) Open(cfg instance.Config) error {
 			continue
 		}
 
-		if !a.IsLoopback() { // the API server always listens on loopback
-			l, err := listen("published-api/", a, cfg.APIPort) // the name gives it a separate connection limit
+		if !a.IsLoopback() { // the API server has its own listener on loopback
+			l, err := listen("published-api/", a, cfg.APIPort) // this prefix has its own connection limit
 			if err != nil {
 				return fmt.Errorf("publish the API: %w; choose a free --api-port", err)
 			}
@@ -138,7 +138,8 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 	}
 
 	p.Process.Serve("published ports", func(ctx context.Context) error {
-		// Until the old process is done, this one may not know the Ingress Service yet.
+		// During a handover, let the old process forward until it exits, because this one may not know the Ingress Service
+		// yet.
 		if predecessorDone := p.Sockets.PredecessorDone(); predecessorDone != nil {
 			select {
 			case <-predecessorDone:
@@ -161,7 +162,7 @@ func (p *Ports) Forward(lan tunnel.ServiceDialer) {
 
 			forwarder.ServeTCP(l, func(ctx context.Context) (net.Conn, error) {
 				c, err := lan.Dial(ctx, target)
-				if errors.Is(err, tunnel.ErrNoService) { // a cluster without Ingresses is healthy, so only log it
+				if errors.Is(err, tunnel.ErrNoService) { // having no Ingress is not a fault, so keep it off the status board
 					logFailure(l.Addr(), errors.New("the cluster has no Ingress; create one"))
 					updateStatus(nil)
 				} else {

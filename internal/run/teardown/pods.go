@@ -68,7 +68,6 @@ func StopRemovedNodePods(ctx context.Context, inst instance.Instance, node kubel
 	return err
 }
 
-// withStateDirAndWarnings returns node with its state directory and warning callback set.
 func withStateDirAndWarnings(node kubelet.Shutdown, inst instance.Instance, p *progress.Reporter) kubelet.Shutdown {
 	node.StateDir = inst.NodeDir(node.NodeName)
 	node.Warn = func(pod, message string) { p.Printf("  warning: pod %s: %s", pod, message) }
@@ -77,7 +76,7 @@ func withStateDirAndWarnings(node kubelet.Shutdown, inst instance.Instance, p *p
 
 const (
 	progressInterval = 5 * time.Second // how often to print the pods that are still stopping
-	maxReportedPods  = 3               // how many of them to name
+	maxReportedPods  = 3               // how many pod names a progress message lists
 )
 
 // stopWithProgress stops pods in parallel, and periodically prints which ones it is still waiting for.
@@ -86,7 +85,7 @@ func stopWithProgress(ctx context.Context, pods []kubelet.RunningPod, p *progres
 	start := time.Now()
 	stopped := make(chan kubelet.RunningPod)
 	for _, pod := range pods {
-		go func() { // the loop below waits for it
+		go func() {
 			if err := pod.Stop(ctx); err != nil && ctx.Err() == nil {
 				p.Printf("  warning: pod %s: %v", pod.Name, err)
 			}

@@ -15,8 +15,8 @@ import (
 // cleanupTimeout is how long a system shutdown waits for Down, on top of the pods' grace period.
 const cleanupTimeout = 2 * time.Minute
 
-// InstallShutdownUnit makes systemd run `minato down` when the machine shuts down, whether or not this process still
-// runs then. The caller holds the lock.
+// InstallShutdownUnit makes systemd run `minato down` when the machine shuts down, even if this process has exited by
+// then. The caller must hold the instance lock.
 func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time.Duration) error {
 	program, err := os.Executable()
 	if err != nil {
@@ -39,9 +39,8 @@ func InstallShutdownUnit(ctx context.Context, inst instance.Instance, grace time
 	}.Start(ctx)
 }
 
-// shutdownScript returns the command of the shutdown unit. The command does nothing if the binary symlink is missing.
-// That is how minato disables the unit, because systemd cannot change a transient unit, or remove it without running
-// the command.
+// shutdownScript returns the command that the shutdown unit runs when it stops. Deleting the binary symlink turns the
+// command into a no-op. That is needed because systemd cannot remove a transient unit without running its stop command.
 func shutdownScript(inst instance.Instance, grace time.Duration) string {
 	return fmt.Sprintf("test ! -L %[1]s || exec %[1]s down --name %s --grace %v",
 		instance.BinarySymlink(inst), inst.Name, grace)

@@ -47,12 +47,12 @@ func DownInProcess(
 	p := progress.New(out)
 	graceful := grace > 0 && len(containerd.PIDs(containerdConfig(inst))) > 0
 	if graceful {
-		// First pass: stop the pods while the instance still serves DNS and the API. Its kubelets must pause, or they would
-		// restart the pods. If the process is starting, hung or too old to pause them, the second pass stops the pods.
+		// First, try to stop the pods while the instance still serves DNS and the API. The kubelets must be paused, or they
+		// would restart the pods. If pausing fails, the pods are stopped further below.
 		release, err := controlsocket.NewClient(inst.ControlSocket()).PausePodSync(ctx, stopTimeout)
 		if err == nil {
 			defer release()
-			_ = stopPods(ctx, inst, grace, p) // the second pass below reports persistent errors
+			_ = stopPods(ctx, inst, grace, p) // the second stopPods call below reports any lasting error
 		} else if ctx.Err() == nil && !errors.Is(err, controlsocket.ErrNotRunning) {
 			p.Printf("  warning: minato is too slow or too old to serve while the pods stop, " +
 				"so they stop without DNS and the API")
@@ -70,8 +70,7 @@ func DownInProcess(
 	}
 	defer unlock()
 
-	// Second pass: stop the pods that still run, because the first pass was skipped or containerd or the process died
-	// during it.
+	// Stop any pods that still run. The first attempt may have been skipped, or interrupted by a crash.
 	if graceful {
 		if err = containerd.RestartIfCrashed(ctx, containerdConfig(inst)); err == nil {
 			err = stopPods(ctx, inst, grace, p)
@@ -158,9 +157,11 @@ func removeIfEmpty(dir string) error {
 
 const restartWarningFormat = "  warning: systemd may start the cluster again: %v"
 
-// stopProcessAndBootUnit is like StopProcess, but also stops a systemd unit that is about to start the instance.
-// StopProcess misses such a unit, which holds no lock while it waits for the network or for a retry.
-func stopProcessAndBootUnit(ctx context.Context, inst instance.Instance, p *progress.Reporter) (unlock func(), err error) {
+// stopProcessAndBootUnit calls StopProcess, and also stops the systemd unit that starts the instance at boot. That unit
+// holds no lock while it waits for the network or for a retry, so StopProcess alone would miss it.
+func stopProcessAndBootUnit(
+	ctx context.Context, inst instance.Instance, p *progress.Reporter,
+) (unlock func(), err error) {
 	unlock, err = StopProcess(ctx, inst, p)
 	if err == nil && inst.Name == instance.DefaultName && systemd.Available() {
 		if err := systemd.StopServiceWithArgs(ctx, instance.BootUnit, "up"); err != nil {

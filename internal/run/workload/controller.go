@@ -18,7 +18,7 @@ import (
 type ControllerConfig struct {
 	NodeName       string
 	Dir            agentsecret.Dir
-	HeartbeatKey   []byte                       // see agentsecret.Writer
+	HeartbeatKey   []byte                       // if empty, the key in the agents' Secret is kept or generated
 	Pools          *source.LoadBalancerDefaults // nil if the loadbalancer component is disabled
 	CRDManifest    string                       // CRDs to create if they are missing
 	MetalLBMetrics bool

@@ -19,8 +19,8 @@ const (
 	maxDrainTime       = corefile.MaxLameduck
 	requestGracePeriod = 12 * time.Second
 
-	// proxyUpdateDelay is the time that service proxies get to notice that the pod is no longer ready. It matches
-	// kubeadm's default lameduck period. If a proxy takes longer, its clients keep the drain going.
+	// proxyUpdateDelay is how long service proxies are given to notice that the pod is no longer ready. It matches
+	// CoreDNS's lameduck period under kubeadm. Clients of a slower proxy keep arriving, which extends the drain.
 	proxyUpdateDelay = 5 * time.Second
 	// quietPeriod is how long the pod must go without new clients to count as drained.
 	quietPeriod = 2 * time.Second
@@ -59,19 +59,19 @@ func (w *workload) drain() {
 type endpointState struct {
 	isEndpoint bool // the pod is an endpoint of some Service, in any condition
 	ready      bool // proxies choose the pod for new connections
-	// isLastInService is true if the pod is still serving for a Service that has no other ready endpoint. Proxies then keep
-	// using the pod.
+	// isLastInService is true if one of the pod's Services has no other ready endpoint. Proxies then keep sending traffic
+	// to the pod, even though it is terminating.
 	isLastInService bool
-	// servesUDP is true if the pod is still serving a UDP port. A flow from a fixed source port sticks to a serving
-	// endpoint, even a terminating one.
+	// servesUDP is true if the pod is still serving a UDP port. Clients with a fixed source port stay on a terminating
+	// endpoint for as long as it is serving.
 	servesUDP bool
-	// isLastOnNode is true if the pod is its node's last endpoint for a LoadBalancer Service with traffic policy Local. The
-	// node's health check already fails, but the load balancer keeps sending clients until it notices.
+	// isLastOnNode is true if the pod is its node's last endpoint for a LoadBalancer Service with traffic policy Local.
+	// The external load balancer keeps sending clients to the node until it notices the failing health check.
 	isLastOnNode bool
 }
 
-// shouldFailReadiness reports whether the draining pod should fail its readiness probe. Failing the probe moves UDP
-// flows away. It also takes the pod out of its Services if the pod stops without being deleted.
+// shouldFailReadiness reports whether the draining pod should fail its readiness probe. That moves UDP flows to other
+// pods, and removes the pod from its Services even if it was stopped without being deleted.
 //
 // The last endpoint must keep passing the probe, because a node drops load balancer connections once no endpoint is
 // serving.
@@ -79,8 +79,8 @@ func (e endpointState) shouldFailReadiness() bool {
 	return (e.servesUDP || e.ready) && !e.isLastInService && !e.isLastOnNode
 }
 
-// findEndpointState looks up the pod in all Services, because anyone can add a Service that selects it, as NodeLocal
-// DNSCache does.
+// findEndpointState searches the endpoints of all Services for the pod. Checking only the pod's own Service is not
+// enough, because add-ons such as NodeLocal DNSCache create more.
 func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpointState) {
 	for svc := range s.Services() {
 		for b := range svc.AllBackends() {
@@ -93,7 +93,7 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				continue
 			}
 
-			// Find out whether another pod can take over this port: anywhere, and on this pod's node.
+			// Check whether another pod is ready for this port, in the whole cluster and on this pod's node.
 			otherReady, otherReadyOnNode := false, false
 			for other := range svc.Backends(b.PortName, b.Protocol) {
 				if other.Ready && !slices.Contains(podAddrs, other.Addr.Addr()) {
@@ -102,8 +102,8 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 				}
 			}
 
-			// Each flag is set if it holds for any Service. With publishNotReadyAddresses an endpoint is always ready, so the
-			// drain must not wait for that to change.
+			// Combine the results over all Services. Ignore readiness under publishNotReadyAddresses, where it never becomes
+			// false.
 			state.ready = state.ready || (b.Ready && !svc.PublishNotReady)
 			state.isLastInService = state.isLastInService || !otherReady
 			state.servesUDP = state.servesUDP || (b.Protocol == model.UDP && !isHTTP3Port(s, b.Addr.Port()))
@@ -114,8 +114,8 @@ func findEndpointState(s *model.Snapshot, podAddrs []netip.Addr) (state endpoint
 	return state
 }
 
-// isHTTP3Port reports whether a UDP port of the pod serves HTTP/3. Such flows must stay until the proxy has finished
-// their requests and told the clients to reconnect.
+// isHTTP3Port reports whether a UDP port of the pod serves HTTP/3. Unlike other UDP flows, these must not be moved to
+// another pod until the proxy has finished their requests and told the clients to reconnect.
 func isHTTP3Port(s *model.Snapshot, port uint16) bool {
 	return port == statuswriter.ProxyServiceTargetPorts.HTTPS ||
 		(model.IsGatewayTargetPort(int(port)) && !model.HasUDPStream(s.TakenOverConfigs, port))

@@ -45,8 +45,8 @@ func (w *workload) startLeaderElection(stopCtx context.Context) {
 	})
 }
 
-// leaderCandidateCount returns 0 until the pod has synced enough to lead, and 1 afterwards. A Deployment has few pods, so all
-// of them are candidates.
+// leaderCandidateCount returns 0 to keep the pod out of the leader election until it has synced, and 1 afterwards. The
+// exact number of candidates does not matter, because a Deployment has few pods.
 func (w *workload) leaderCandidateCount() int {
 	s := w.snapshotBuilder.Current()
 	if s.DNSSynced || s.IngressesSynced || (w.Controller != nil && w.pod.Ready() == nil) {
@@ -85,8 +85,8 @@ func (w *workload) runAsLeader(ctx context.Context) {
 	w.api.RunWriters(ctx, writers...)
 }
 
-// runGatewayStatusWriter runs the Gateway status writer. It stands by while the class's proxy Service points to the agents,
-// which then write the status.
+// runGatewayStatusWriter writes the status of Gateways. It pauses while the proxy Service points to the node agents
+// instead of these pods, because the agents then write the status.
 func (w *workload) runGatewayStatusWriter(ctx context.Context) error {
 	cfg := gateway.Config{
 		API:                 w.api,

@@ -50,11 +50,11 @@ type Config struct {
 	PodName       string
 	PodAddrs      []netip.Addr // defaults to the addresses in the pod's network namespace
 	ClusterDomain string
-	MetricsAddrs  []netip.Addr // see node.NewPod
+	MetricsAddrs  []netip.Addr // only the first is used; see node.NewPod for the default
 	Log           *slog.Logger
 
 	AgentNamespace      string // namespace of the Lease in which agents list failed nodes
-	KeepDeadConnections bool   // see drain.NewTimers
+	KeepDeadConnections bool   // do not reset the connections to pods on a dead node
 
 	DNS        *DNSConfig
 	Ingress    *IngressConfig
@@ -63,9 +63,9 @@ type Config struct {
 
 // DNSConfig configures a DNS pod.
 type DNSConfig struct {
-	AllowedClients []netip.Prefix // may query in addition to nodes and pods; empty allows all clients
-	NamesFile      string         // saves names across container restarts; empty disables saving
-	ClaimQueries   bool           // see statuswriter.API.EnsureDNSPodLabel
+	AllowedClients []netip.Prefix // clients allowed besides nodes and pods; empty allows all
+	NamesFile      string         // file that keeps the DNS records across restarts; empty for none
+	ClaimQueries   bool           // label the pod so that the cluster's DNS Service selects it
 
 	WatchPods bool // needed for the Corefile option "pods verified"
 }
@@ -74,7 +74,7 @@ type DNSConfig struct {
 type IngressConfig struct {
 	Class             string
 	EnableGatewayAPI  bool   // also serve the GatewayClass named Class
-	LoadBalancerClass string // see gateway.Config
+	LoadBalancerClass string // default loadBalancerClass of the Services created for Gateways
 	statuswriter.IngressPods
 	model.IngressPolicy
 	route.Settings
@@ -142,7 +142,13 @@ func (w *workload) start(ctx context.Context, sockets *handover.Set) error {
 
 	events, stop := statuswriter.StartEventRecorder(client)
 	w.OnClose(stop)
-	w.api = statuswriter.API{Client: client, Source: w.snapshotBuilder, Board: new(status.Board), Log: w.Log, Events: events}
+	w.api = statuswriter.API{
+		Client: client,
+		Source: w.snapshotBuilder,
+		Board:  new(status.Board),
+		Log:    w.Log,
+		Events: events,
+	}
 
 	limits := connlimit.New(w.Log, node.BaseMemory)
 	sockets.WrapListeners(limits.Listener)
@@ -258,8 +264,8 @@ func (w *workload) listenAddrs() ([]netip.Addr, error) {
 	return w.PodAddrs, nil
 }
 
-// awaitBindableAddr waits up to 5 s until a socket can bind to a. A new IPv6 address is unusable during duplicate address
-// detection.
+// awaitBindableAddr waits up to 5 s until a socket can bind to a. A new IPv6 address is unusable during duplicate
+// address detection.
 func awaitBindableAddr(a netip.Addr) {
 	deadline := time.Now().Add(5 * time.Second)
 	for time.Now().Before(deadline) {
@@ -303,8 +309,8 @@ func (w *workload) addDNS(c *node.Config) (err error) {
 	return err
 }
 
-// startDNSPodLabeling decides in the background whether the pod should receive cluster DNS queries, and retries on errors. The
-// returned readiness check fails until the decision is made.
+// startDNSPodLabeling labels the pod in the background so that the cluster's DNS Service selects it, unless another DNS
+// server is in use. It retries on errors. The returned readiness check fails until this step has succeeded.
 func (w *workload) startDNSPodLabeling() (checkReady func() error) {
 	var last atomic.Pointer[error]
 	last.Store(new(errors.New("it is not known yet whether another program serves the cluster's DNS")))
@@ -313,10 +319,10 @@ func (w *workload) startDNSPodLabeling() (checkReady func() error) {
 		for ctx.Err() == nil {
 			err := w.api.EnsureDNSPodLabel(ctx, w.PodName)
 			last.Store(&err)
-			if err == nil { // done, but returning early would stop the process
+			if err == nil { // block, because returning would stop the process
 				<-ctx.Done()
 			}
-			_ = wake.Sleep(ctx, 2*time.Second) // the loop condition checks ctx
+			_ = wake.Sleep(ctx, 2*time.Second)
 		}
 		return nil
 	})

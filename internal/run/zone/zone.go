@@ -44,8 +44,8 @@ type Server struct {
 	stopByAddr map[netip.Addr]func() // each function stops the server at its address
 }
 
-// Start returns once the zone is served or the status board explains why it is not. A port that is in use is not an
-// error, because the cluster works without the zone.
+// Start starts the DNS server, and returns after its first attempt to listen. A port that is in use is shown on the
+// status board but is not an error, because the cluster works without the zone.
 func (z *Server) Start(p *lifecycle.Process, timeout time.Duration) error {
 	name, _ := z.Settings.Zone()
 	if name == "" {
@@ -114,8 +114,8 @@ func (z *Server) watchNames(ctx context.Context, zone *lanzone.Zone, onSynced fu
 	}
 }
 
-// recordContestedNames saves the owners of names that several namespaces claim. It reports only the first such name, because
-// any user can create many of them.
+// recordContestedNames saves which namespace owns each name that several namespaces claim. The status board shows only
+// one such name, because any user could flood it with them.
 func (z *Server) recordContestedNames(owners map[string]string) {
 	if err := z.Instance.SaveZoneOwners(owners); err != nil {
 		z.Log.Warn("cannot save the owners of names in the LAN zone", "error", err)
@@ -241,7 +241,7 @@ func (z *Server) listenAddrs() []netip.Addr {
 	}
 
 	for _, f := range z.Settings.Families {
-		// An error means that the host is offline in this IP family. WatchMachine signals when that changes.
+		// Ignore errors: the host is offline in this IP family, and serve calls again when its addresses change.
 		if lan, err := nodes.FindMachineNetwork(netns.NS{}, f.IPv6, nodes.AddrPreference{}); err == nil {
 			addrs = append(addrs, lan.Addr.Addr())
 		}

@@ -29,11 +29,11 @@ var (
 	urlQueryPattern = regexp.MustCompile(`\?[^\s"]+`)
 )
 
-// Diagnose returns the real cause of a pull that containerd failed with a "not found" message. containerd reports only
-// the response of its first host, which is always the mirror of loaded images. Diagnose therefore repeats the failed
-// request against the other hosts that containerd tried.
+// Diagnose finds the real cause of an image pull that failed with "not found". containerd reports only the response of
+// the first host that it tried, which is always minato's local image mirror. Diagnose therefore repeats the failed
+// request against the other hosts.
 func (d *HostsDir) Diagnose(ctx context.Context, image string, login authn.Basic, message string) string {
-	// Replicas fail at the same time. Share one diagnosis, so that they do not each count against the pull limit.
+	// The replicas of a workload fail at the same time. They share one diagnosis, to spare the registry's rate limit.
 	key := fmt.Sprintf("%q", []string{image, login.Username, login.Password, message})
 	shared := d.runningDiagnoses.DoChan(key, func() (any, error) {
 		return d.diagnosePull(context.WithoutCancel(ctx), image, login, message), nil
@@ -64,7 +64,8 @@ func (d *HostsDir) diagnosePull(ctx context.Context, image string, login authn.B
 
 	action := "resolve the image"
 	countsAsPull := false
-	// If the message names a digest, a later download has failed, so repeat that one instead.
+	// A digest in the message means that the name was resolved, but a manifest or blob download failed. Repeat that
+	// download instead.
 	if failed := failedDownloadPattern.FindStringSubmatch(message); failed != nil {
 		kind := "blob"
 		if failed[1] == "/manifests/" {
@@ -137,7 +138,8 @@ func (h host) hasCapability(capability string) bool {
 		slices.ContainsFunc(h.Capabilities, func(c string) bool { return strings.EqualFold(c, capability) })
 }
 
-// wasManifestDownloaded reports whether the manifest was downloaded within manifestCacheTTL. It also drops expired entries.
+// wasManifestDownloaded reports whether the manifest was downloaded within manifestCacheTTL. It also drops expired
+// entries.
 func (d *HostsDir) wasManifestDownloaded(digest string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,9 +156,10 @@ func (d *HostsDir) recordManifestDownload(digest string) {
 	d.manifestDownloadedAt[digest] = time.Now()
 }
 
-// describeError returns a failure's cause and HTTP status. The cause names the host that failed, which may be a
-// redirect target or a token server. It omits URLs and error pages, because they may contain tokens. It is empty for
-// other errors than an HTTP refusal or a failed connection, because containerd might not have hit those.
+// describeError returns the cause and HTTP status of a rejected request or a failed connection. For any other error the
+// cause is empty, because containerd might not have hit the same error.
+//
+// The cause names the host that failed, but omits URLs and error pages, which may contain tokens.
 func describeError(err error) (cause string, status int) {
 	if refused, ok := errors.AsType[*transport.Error](err); ok {
 		status = refused.StatusCode

@@ -31,7 +31,7 @@ const (
 
 // ConfigError is a problem in the user's registry settings.
 type ConfigError struct {
-	Err      error // names the file
+	Err      error // includes the path of the faulty file
 	Broken   bool  // pulls fail; false if a setting is merely ignored
 	registry string
 }
@@ -73,7 +73,8 @@ func readRegistries(source string) map[string]registry {
 		registries[defaultDirName] = registry{err: err}
 	}
 
-	// A hosts.toml or a certificate directly in source is probably a mistake. Prefer to report the hosts.toml.
+	// Settings belong in one subdirectory per registry, so note a hosts.toml or certificate at the top level. If there are
+	// both, the error names the hosts.toml.
 	var misplaced error
 	for _, entry := range entries {
 		name := entry.Name()
@@ -91,7 +92,8 @@ func readRegistries(source string) map[string]registry {
 		}
 	}
 
-	if misplaced != nil && len(registries) == 0 { // beside registry directories, such a file may be a shared CA
+	// Report the file only if there are no registry directories. Otherwise it may be a CA that they share.
+	if misplaced != nil && len(registries) == 0 {
 		registries[defaultDirName] = registry{err: misplaced}
 	}
 	return registries
@@ -102,7 +104,7 @@ func readRegistries(source string) map[string]registry {
 type HostsDir struct {
 	SourceDir      string // the user's directory; may be empty
 	Dir            string // containerd's directory; unknown files in it are removed
-	MirrorURL      string // URL of the mirror of loaded images; empty for none
+	MirrorURL      string // URL of minato's local image mirror; empty for none
 	MirrorAuth     string // Authorization header for requests to that mirror
 	IsContainerdV1 bool   // write settings for containerd 1.x
 
@@ -119,7 +121,8 @@ func (d *HostsDir) Refresh() {
 	}
 }
 
-// Sync copies the user's current settings, and returns their problems. It writes only files that have changed.
+// Sync copies the user's registry settings from SourceDir to Dir, and returns the problems found in them. It writes
+// only files that have changed.
 func (d *HostsDir) Sync() ([]ConfigError, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -151,7 +154,7 @@ func syncDir(dir string, files map[string][]byte) error {
 		return err
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(files)) { // ca-N.pem before the hosts.toml that names it
+	for _, name := range slices.Sorted(maps.Keys(files)) { // sorted, so ca-N.pem exists before hosts.toml refers to it
 		file := filepath.Join(dir, name)
 		if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, files[name]) {
 			continue

@@ -119,11 +119,13 @@ func (p pullProbe) send(ctx context.Context, h host) error {
 	return transport.CheckError(response, http.StatusOK)
 }
 
-// authorize closes a 401 response, and returns a transport that satisfies its authentication challenge.
+// authorize answers the authentication challenge in a 401 response. It closes the response, and returns a transport
+// that adds the credentials to each request.
 func (p pullProbe) authorize(
 	ctx context.Context, inner headerTransport, refusal *http.Response,
 ) (http.RoundTripper, error) {
-	// Ping is used only to parse the challenge. A real ping would ignore the configured scheme and path.
+	// transport.Ping parses the challenge from the replayed response. It must send no real request, because it would
+	// ignore the configured scheme and path.
 	challenge, err := transport.Ping(ctx, name.Registry{}, replayTransport{refusal})
 	if err != nil {
 		return nil, err
@@ -134,7 +136,7 @@ func (p pullProbe) authorize(
 		return nil, err
 	}
 
-	// The token server (realm) gets the login and the configured headers only if the host itself sent the challenge.
+	// Send the login and the configured headers to the token server only if the challenge came from the registry host.
 	tokenTransport := headerTransport{next: inner.next}
 	if !inner.isSameServer(refusal.Request.URL) { // never send credentials to a redirect target
 		p.login = authn.Basic{}
@@ -167,16 +169,16 @@ type headerTransport struct {
 
 func (t headerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
-	r.Header.Del("Referer") // it may be a signed URL
+	r.Header.Del("Referer") // the previous URL may contain a signature
 	for key, list := range t.header {
-		if t.isSameServer(r.URL) && r.Header.Get(key) == "" { // not after a redirect to another host
+		if t.isSameServer(r.URL) && r.Header.Get(key) == "" { // a redirect to another host gets no headers
 			r.Header[http.CanonicalHeaderKey(key)] = list
 		}
 	}
 	return t.next.RoundTrip(r)
 }
 
-// isSameServer reports whether u points to the transport's server. An upgrade to HTTPS still counts.
+// isSameServer reports whether u has the host of t.server, and either the same scheme or HTTPS.
 func (t headerTransport) isSameServer(u *url.URL) bool {
 	return t.server != nil && u.Host == t.server.Host && (u.Scheme == t.server.Scheme || u.Scheme == "https")
 }

@@ -25,7 +25,7 @@ import (
 
 // registry holds the settings from one registry's directory.
 type registry struct {
-	hosts           []host  // in the order in which they are tried
+	hosts           []host  // the [host] tables of hosts.toml, in the order in which they are tried
 	fallbackServer  host    // tried last; without a URL, it is the registry itself
 	err             error   // why the directory cannot be used
 	ignoredSettings []error // warnings about settings that have no effect
@@ -72,7 +72,7 @@ func (p *keyPairs) UnmarshalTOML(data any) error {
 		if err := files.UnmarshalTOML(item); err != nil || len(files) == 0 || len(files) > 2 {
 			return errors.New(`must be "FILE" or [["CERTIFICATE", "KEY"]]`)
 		}
-		*p = append(*p, [2]string{files[0], cmp.Or(files[len(files)-1], files[0])}) // one file may contain both
+		*p = append(*p, [2]string{files[0], cmp.Or(files[len(files)-1], files[0])}) // the key may be in the certificate file
 	}
 	return nil
 }
@@ -88,7 +88,8 @@ func asList(data any) []any {
 func readRegistryDir(dir string) (r registry) {
 	file := filepath.Join(dir, hostsFile)
 	text, err := readText(file)
-	// Without a hosts.toml, the directory may still hold certificates. Messages then name the directory.
+	// A missing hosts.toml is no error, because the directory may hold only certificates. Later messages then refer to the
+	// directory instead of the file.
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, statErr := os.Lstat(file); statErr != nil { // a dangling symlink stays an error
 			file = dir
@@ -101,8 +102,9 @@ func readRegistryDir(dir string) (r registry) {
 
 	unknown, err := r.parseHostsFile(text)
 	for _, key := range unknown {
-		name := redact.Text(key.String()) // it may start with the URL of a host
-		r.ignoredSettings = append(r.ignoredSettings, fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
+		name := redact.Text(key.String()) // the key may contain a URL with a password
+		r.ignoredSettings = append(r.ignoredSettings,
+			fmt.Errorf("%s: the unknown key %s is ignored; correct or remove it", file, name))
 	}
 
 	// containerd 1.6 also reads Docker-style certificate files if hosts.toml configures no hosts or certificates.
@@ -145,7 +147,7 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 		last := len(key) - 1
 		isHeaderKey := key[last] == "header" && last%2 == 0 // the key is header or host.URL.header
 		if isHeaderKey && meta.Type(key...) != "Hash" {
-			return nil, fmt.Errorf("%s must be a table of names and values", key) // package toml would drop it silently
+			return nil, fmt.Errorf("%s must be a table of names and values", key) // the TOML parser would silently ignore it
 		}
 		if !strings.EqualFold(key[0], "host") {
 			continue
@@ -158,7 +160,7 @@ func (r *registry) parseHostsFile(text []byte) (unknown []toml.Key, err error) {
 			continue
 		}
 
-		// Each setting of a host has its own key. Deleting the host from the map adds it only once.
+		// The host's URL appears in the key of each of its settings. Delete the host from the map, so it is added only once.
 		if h, ok := file.Hosts[key[1]]; ok {
 			h.url = key[1]
 			if h.url == "" {
@@ -227,22 +229,25 @@ func (h *host) validate() error {
 }
 
 func (h *host) parseURL() (*url.URL, error) {
-	if !strings.Contains(h.url, "://") && !strings.HasPrefix(h.url, "http") { // containerd tests only the prefix
+	// Like containerd, assume that any text starting with "http" already has a scheme.
+	if !strings.Contains(h.url, "://") && !strings.HasPrefix(h.url, "http") {
 		return url.Parse("https://" + h.url)
 	}
 	return url.Parse(h.url)
 }
 
-// validateAndLoadCerts validates the settings and loads the certificate files that they name. It also makes the client certificate
-// paths absolute.
+// validateAndLoadCerts validates the settings and loads the certificate files that they name. It also makes the client
+// certificate paths absolute.
 func (h *host) validateAndLoadCerts(dir string) error {
 	if err := h.validate(); err != nil {
 		return err
 	}
 
 	for i, c := range h.Capabilities {
-		if strings.EqualFold(c, "referrers") { // older versions of containerd reject it
-			h.Capabilities[i] = "push" // a harmless stand-in: dropping it could empty the list, which means all
+		// Older versions of containerd reject the capability "referrers". Replace it with the harmless "push" instead of
+		// removing it, because an empty list would enable all capabilities.
+		if strings.EqualFold(c, "referrers") {
+			h.Capabilities[i] = "push"
 		}
 	}
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// renderFiles returns, by name, the files of containerd's directory for a registry: hosts.toml and the CA bundles.
+// renderFiles returns the hosts.toml and the CA bundles that containerd reads for one registry, keyed by file name.
 func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 	mirror := host{
 		url:          d.MirrorURL,
@@ -39,11 +39,11 @@ func (d *HostsDir) renderFiles(r registry) map[string][]byte {
 	}
 	write("", r.fallbackServer)
 
-	// containerd 1.x cannot parse the brackets of an IPv6 address in a table name, so it needs dotted keys. containerd 2
-	// needs tables, because it takes the order of the hosts from them.
+	// containerd 1.x cannot parse an IPv6 address in a table header such as [host."https://[::1]"], so it gets dotted keys
+	// such as host."https://[::1]".ca. containerd 2 needs the headers, because they define the order of the hosts.
 	dotted := d.IsContainerdV1 && slices.ContainsFunc(r.hosts, func(h host) bool { return strings.Contains(h.url, "[") })
 	for _, h := range r.hosts {
-		if len(h.Capabilities) == 0 { // the default; a host with dotted keys needs at least one
+		if len(h.Capabilities) == 0 { // spell out the default, because a host written as dotted keys needs at least one key
 			h.Capabilities = allCapabilities
 		}
 		if dotted {

@@ -163,7 +163,7 @@ func (c *Collector) findUnusedImages(ctx context.Context, now time.Time) (unused
 		used[container.GetImage().GetImage()] = true
 	}
 
-	// Rebuild the records, which drops those of images that are gone.
+	// Start with an empty map, so that the records of deleted images are dropped.
 	previous := c.recordsByID
 	c.recordsByID = make(map[string]imageRecord, len(images))
 	for _, image := range images {

@@ -24,7 +24,7 @@ type Remover struct {
 	Store   *images.Store
 	Runtime internalapi.RuntimeService
 	Images  internalapi.ImageManagerService
-	Untag   func(ctx context.Context, ref string) error // removes one name from the runtime
+	Untag   func(ctx context.Context, ref string) error // removes one tag from an image in the runtime
 }
 
 // imageIDPattern matches an image ID or a prefix of at least 12 digits. Shorter prefixes are not accepted, because "db"
@@ -60,13 +60,13 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	switch {
 	case image == nil && len(storeRefs) == 0:
 		return nil, fmt.Errorf("there is no image %s; `minato image list` shows the loaded ones", ref)
-	case image == nil: // only in the store
+	case image == nil: // the image is in the store, but not in the runtime
 		return storeRefs, r.Store.Remove(storeRefs)
 	case len(tags) > 1 && slices.Contains(tags, ref): // one of several tags: the image stays
 		return []string{ref}, r.removeTag(ctx, ref)
 	case slices.Contains(tags, images.PauseImage):
 		return nil, errPauseImageRequired
-	case len(tags) > 1 && !force: // named by ID or digest
+	case len(tags) > 1 && !force: // the user gave an ID or digest, which would remove all tags
 		return nil, fmt.Errorf("the image has the tags %s; remove them by name, or add --force", strings.Join(tags, ", "))
 	}
 
@@ -90,8 +90,8 @@ func (r Remover) Remove(ctx context.Context, name string, force bool) ([]string,
 	return image.RepoTags, nil
 }
 
-// findImage resolves a name or ID to its full form and to the runtime's image. The image is nil if the runtime does not
-// have it.
+// findImage looks up an image in the runtime by name or ID. ref is the fully qualified name or the full ID. The image
+// is nil if the runtime does not have it.
 func (r Remover) findImage(ctx context.Context, name string) (ref string, _ *cri.Image, err error) {
 	runtimeImages, err := r.Images.ListImages(ctx, nil)
 	if err != nil {

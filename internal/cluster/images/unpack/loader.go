@@ -29,8 +29,8 @@ type Loader struct {
 	RemoveCorruptImages func(ctx context.Context, refs []string) (bool, error)
 }
 
-// Run unpacks all images in the store and repairs corrupt ones, because an earlier process may have been interrupted
-// while unpacking. It retries until this succeeds, and then blocks until ctx is canceled.
+// Run unpacks all stored images into the runtime, and repairs any that an earlier process left half unpacked. It
+// retries until this succeeds, and then blocks until ctx is canceled.
 func (l *Loader) Run(ctx context.Context) error {
 	for firstAttempt := true; ctx.Err() == nil; firstAttempt = false {
 		loaded, err := l.Store.List()
