@@ -19,7 +19,7 @@ func (a ptrName) compare(b ptrName) int {
 // storedForm returns the name as addrEntry.names stores it. For a dashed name such as 10-244-1-5.SERVICE, only the wire
 // name of the Service is kept, because the first label follows from the address. All endpoints then share one string.
 func (a ptrName) storedForm(service string) ptrName {
-	if a.dashed {
+	if a.isDashed {
 		a.target = service
 	}
 	return a
@@ -69,14 +69,14 @@ func (e treeEdit) copyAddrWithoutName(addr netip.Addr, name ptrName) (*addrEntry
 
 // repeatsPreviousName reports whether a.names[i] is the same name as a.names[i-1], listed again for another port.
 func (a *addrEntry) repeatsPreviousName(i int) bool {
-	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].dashed == a.names[i-1].dashed
+	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].isDashed == a.names[i-1].isDashed
 }
 
 // hasNonDashedName reports whether target is one of the address's names that are stored in full, such as a hostname.
 // Callers use it to avoid duplicates, because a pod may have a hostname like 10-244-1-5.
 func (a *addrEntry) hasNonDashedName(target []byte) bool {
 	for _, name := range a.names {
-		if name.dashed {
+		if name.isDashed {
 			return false // dashed names are sorted last
 		}
 		if name.target == string(target) {
@@ -99,13 +99,13 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 
 		// A dashed name (10-244-1-5.SERVICE) is stored without its first label, so rebuild that label from the address.
 		target := make([]byte, 0, maxNameLen)
-		if name.dashed {
+		if name.isDashed {
 			target = append(target, 0) // placeholder for the length of the label
 			target = appendDashedLabel(target, a.addr())
 			target[0] = byte(len(target) - 1)
 		}
 		target = append(target, name.target...)
-		if name.dashed && a.hasNonDashedName(target) {
+		if name.isDashed && a.hasNonDashedName(target) {
 			continue // a pod's hostname spells the same name, and already has a record
 		}
 
@@ -119,7 +119,7 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 			break
 		}
 
-		msg = appendHeader(msg, questionPtr, TypePTR, z.ttl, len(target))
+		msg = appendRecordHeader(msg, questionNamePointer, TypePTR, z.ttl, len(target))
 		msg = append(msg, target...)
 		answer.Answers++
 	}
@@ -132,11 +132,11 @@ func (a *addrEntry) dashedNameRecords(service string) nameRecords {
 	addr := a.addr()
 	host := nameRecords{name: prependLabels(service, dashedLabel(addr))}
 	for _, name := range a.names {
-		if !name.dashed || name.target != service {
+		if !name.isDashed || name.target != service {
 			continue
 		}
-		for range name.count {
-			host.items = append(host.items, addrRecord{target: host.name, addr: addr, port: name.port})
+		for range name.occurrences {
+			host.addrRecords = append(host.addrRecords, addrRecord{srvTarget: host.name, addr: addr, port: name.port})
 		}
 	}
 	return host

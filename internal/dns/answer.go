@@ -31,18 +31,18 @@ const maxCNAMEChain = 10
 // allocations.
 func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rotation uint32) ([]byte, Answer) {
 	depth, extraDomain, inZone := v.tree.zone.matchZone(name)
-	apexOffset := headerLen + int(name.starts[depth]) // where the zone's name starts in the question; an SOA points there
+	apexOffset := headerLen + int(name.labelOffsets[depth]) // where the zone's name starts in the question; an SOA points there
 	if extraDomain != "" {
 		// Extra domains have no records of their own, so look the name up in the cluster domain.
 		var clusterName Name
-		if !clusterName.setWithDomain(name, depth, v.tree.zone.domain) {
+		if !clusterName.setFromLabelsAndDomain(name, depth, v.tree.zone.domain) {
 			return v.appendNXDomain(msg, apexOffset)
 		}
 		name = &clusterName
 	}
 
 	// PTR queries for the cluster's addresses are answered even if their reverse zone is not the cluster's.
-	reverseEntry := v.findReverse(name)
+	reverseEntry := v.findAddrByReverseName(name)
 	if reverseEntry != nil && qtype == TypePTR {
 		return reverseEntry.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
 	}
@@ -55,7 +55,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 	if entry == nil && reverseEntry == nil {
 		// The name is not stored. It may still be a pod name, an SRV name without underscores, or the apex of a zone.
 		if pod, ok := v.lookupPodAddr(name, depth); ok {
-			return v.appendPod(msg, pod, qtype, apexOffset)
+			return v.appendPodAddr(msg, pod, qtype, apexOffset)
 		}
 
 		entry = v.findSRVWithoutUnderscores(name, depth)
@@ -101,7 +101,7 @@ func (v View) findName(name *Name) *nameEntry {
 	const endpointDepth = 4 // ENDPOINT.SERVICE.NAMESPACE.svc
 
 	entry := v.tree.names.find(name.Wire())
-	if entry != nil || name.labels != v.tree.zone.labels+endpointDepth {
+	if entry != nil || name.labelCount != v.tree.zone.labelCount+endpointDepth {
 		return entry
 	}
 
@@ -117,15 +117,15 @@ func (v View) findName(name *Name) *nameEntry {
 
 	// An IPv6 address has several spellings, and only the canonical one exists as a name.
 	host := endpoint.dashedNameRecords(string(name.suffixFrom(1)))
-	if len(host.items) == 0 || host.name != string(name.Wire()) {
+	if len(host.addrRecords) == 0 || host.name != string(name.Wire()) {
 		return nil
 	}
 	return renderName(host, v.tree.zone.ttl)
 }
 
-// findReverse returns the entry of the address that a name in in-addr.arpa or ip6.arpa encodes, or nil if there is
+// findAddrByReverseName returns the entry of the address that a name in in-addr.arpa or ip6.arpa encodes, or nil if there is
 // none.
-func (v View) findReverse(n *Name) *addrEntry {
+func (v View) findAddrByReverseName(n *Name) *addrEntry {
 	if addr, ok := n.parseReverseAddr(); ok {
 		return v.tree.findAddr(addr)
 	}
@@ -137,7 +137,7 @@ func (v View) findReverse(n *Name) *addrEntry {
 // records were rendered for.
 func shiftOwnerPointers(records []byte, delta uint16) {
 	for offset := 0; offset < len(records); offset = NextRecordOffset(records, offset) {
-		if owner := binary.BigEndian.Uint16(records[offset:]); owner != questionPtr {
+		if owner := binary.BigEndian.Uint16(records[offset:]); owner != questionNamePointer {
 			binary.BigEndian.PutUint16(records[offset:], owner-delta)
 		}
 	}
@@ -146,7 +146,7 @@ func shiftOwnerPointers(records []byte, delta uint16) {
 // AppendANY appends the single HINFO record that serves as the minimal answer to ANY queries (RFC 8482, 4.2).
 func AppendANY(msg []byte) []byte {
 	const data = "\x07RFC8482\x00"
-	msg = appendHeader(msg, questionPtr, TypeHINFO, DefaultTTL, len(data))
+	msg = appendRecordHeader(msg, questionNamePointer, TypeHINFO, DefaultTTL, len(data))
 	return append(msg, data...)
 }
 
@@ -157,18 +157,18 @@ func (v View) existsImplicitly(n *Name, depth int) bool {
 		return true
 	}
 
-	switch string(n.suffixFrom(n.labels - arpaLabels)) {
+	switch string(n.suffixFrom(n.labelCount - arpaLabels)) {
 	case inAddrArpa:
-		return n.labels < reverseIPv4Labels && hasOnlyAddrLabels(n)
+		return n.labelCount < reverseIPv4Labels && hasOnlyAddrLabels(n)
 	case ip6Arpa:
-		return n.labels < reverseIPv6Labels && hasOnlyAddrLabels(n)
+		return n.labelCount < reverseIPv6Labels && hasOnlyAddrLabels(n)
 	}
 	return false
 }
 
 // hasOnlyAddrLabels reports whether every label of a reverse name, apart from the arpa suffix, is an octet or a nibble.
 func hasOnlyAddrLabels(n *Name) bool {
-	for i := range n.labels - arpaLabels {
+	for i := range n.labelCount - arpaLabels {
 		label := n.label(i)
 		if _, ok := parseOctet(label); ok {
 			continue
@@ -183,7 +183,7 @@ func hasOnlyAddrLabels(n *Name) bool {
 // findSRVWithoutUnderscores looks up PORT.PROTOCOL.SERVICE.NAMESPACE.svc as if its first two labels began with an
 // underscore. CoreDNS accepts such names too.
 func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
-	inClusterDomain := n.labels-depth == v.tree.zone.labels
+	inClusterDomain := n.labelCount-depth == v.tree.zone.labelCount
 	if depth != 5 || !inClusterDomain || string(n.label(4)) != "svc" {
 		return nil
 	}
@@ -216,8 +216,8 @@ func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
 // In the default mode ("pods insecure" in CoreDNS), any address is answered in a namespace that exists. The
 // specification deprecates these names, but still requires them.
 func (v View) lookupPodAddr(n *Name, depth int) (netip.Addr, bool) {
-	inClusterDomain := n.labels-depth == v.tree.zone.labels
-	if !inClusterDomain || !v.isInPodNamespace(n, depth) {
+	inClusterDomain := n.labelCount-depth == v.tree.zone.labelCount
+	if !inClusterDomain || !v.isPodName(n, depth) {
 		return netip.Addr{}, false
 	}
 
@@ -225,15 +225,15 @@ func (v View) lookupPodAddr(n *Name, depth int) (netip.Addr, bool) {
 	return addr, ok && v.tree.zone.options.allowsPodName(n.label(1), addr)
 }
 
-// isInPodNamespace reports whether a name has the form LABEL.NAMESPACE.pod, with a namespace that exists.
-func (v View) isInPodNamespace(n *Name, depth int) bool {
+// isPodName reports whether a name has the form LABEL.NAMESPACE.pod, with a namespace that exists.
+func (v View) isPodName(n *Name, depth int) bool {
 	return depth == 3 && string(n.label(2)) == "pod" && v.tree.names.find(n.suffixFrom(1)) != nil
 }
 
 // mayBeUnsyncedPod reports whether a name that was not found could still belong to a pod, because the initial sync of
 // pods has not finished.
 func (v View) mayBeUnsyncedPod(n *Name, depth int) bool {
-	if v.tree.zone.options.podsAreSynced() || !v.isInPodNamespace(n, depth) {
+	if v.tree.zone.options.podsAreSynced() || !v.isPodName(n, depth) {
 		return false
 	}
 	_, ok := parseDashedLabel(n.label(0))
@@ -273,10 +273,10 @@ func parseDashedIPv4(label []byte) (netip.Addr, bool) {
 	return netip.AddrFrom4(octets), true
 }
 
-// appendPod appends the address of a pod name, or a NODATA answer if qtype does not match the address family.
-func (v View) appendPod(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]byte, Answer) {
+// appendPodAddr appends the address of a pod name, or a NODATA answer if qtype does not match the address family.
+func (v View) appendPodAddr(msg []byte, addr netip.Addr, qtype uint16, apex int) ([]byte, Answer) {
 	if (addr.Is4() && qtype == TypeA) || (addr.Is6() && qtype == TypeAAAA) {
-		return appendAddr(msg, questionPtr, v.tree.zone.ttl, addr), Answer{Answers: 1}
+		return appendAddr(msg, questionNamePointer, v.tree.zone.ttl, addr), Answer{Answers: 1}
 	}
 	return v.appendNoData(msg, apex)
 }
@@ -289,14 +289,14 @@ func (v View) appendCNAMEChain(
 ) ([]byte, Answer) {
 	z := v.tree.zone
 	questionEnd := len(msg)
-	owner := uint16(questionPtr)
+	owner := uint16(questionNamePointer)
 	var answer Answer
 	var name Name
 
 	for range maxCNAMEChain {
 		// Append the CNAME. Its target is the owner of the next record.
 		target := entry.cnameTarget()
-		msg = appendHeader(msg, owner, TypeCNAME, z.ttl, len(target))
+		msg = appendRecordHeader(msg, owner, TypeCNAME, z.ttl, len(target))
 		targetOffset := len(msg)
 		msg = append(msg, target...)
 		answer.Answers++
@@ -316,7 +316,7 @@ func (v View) appendCNAMEChain(
 
 		// Extra domains have no records of their own, so look the target up in the cluster domain.
 		if extraDomain != "" {
-			if ok := name.setWithDomain(&name, depth, z.domain); !ok {
+			if ok := name.setFromLabelsAndDomain(&name, depth, z.domain); !ok {
 				break
 			}
 		}
@@ -360,7 +360,7 @@ func (v View) appendCNAMEChain(
 // appendNXDomain answers that the name does not exist. Until the initial sync has finished that is not certain, so it
 // answers SERVFAIL instead.
 func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
-	if !v.tree.complete {
+	if !v.tree.isSynced {
 		return msg, Answer{Rcode: RcodeServFail}
 	}
 	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Authority: 1}
@@ -386,7 +386,7 @@ func (v View) appendSOA(msg []byte, apex int) []byte {
 
 	owner := pointerBits | uint16(apex)
 	ttl := min(v.tree.zone.ttl, maxSOATTL)
-	msg = appendHeader(msg, owner, TypeSOA, ttl, dataLen)
+	msg = appendRecordHeader(msg, owner, TypeSOA, ttl, dataLen)
 	msg = binary.BigEndian.AppendUint16(append(msg, nameserver...), owner)
 	msg = binary.BigEndian.AppendUint16(append(msg, mailbox...), owner)
 	for _, field := range [...]uint32{uint32(v.tree.revision), refresh, retry, expire, ttl} {
@@ -403,8 +403,8 @@ func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, An
 	}
 
 	out := append(msg, set.body[:min(room, len(set.body))]...)
-	answers := int(set.answers)
-	extra := int(set.extra)
+	answers := int(set.answerCount)
+	extra := int(set.additionalCount)
 	if len(set.body) > room {
 		// The copy may end in the middle of a record. Keep only whole records; the additional ones are lost first.
 		body, kept := TruncateRecords(out[len(msg):], answers+extra, room)
@@ -413,7 +413,7 @@ func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, An
 		extra = kept - answers
 	}
 
-	truncated := answers < int(set.answers) || !set.complete
+	truncated := answers < int(set.answerCount) || !set.hasAllRecords
 	return out, Answer{Answers: uint16(answers), Extra: uint16(extra), Truncated: truncated}
 }
 
@@ -421,9 +421,9 @@ func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, An
 // load of clients that always use the first address. The nearest addresses rotate separately and stay at the front.
 func appendRotatedAddrs(msg []byte, set *rrset, room int, rotation uint32) ([]byte, Answer) {
 	recordLen := set.addrRecordLen()
-	count := min(int(set.answers), room/recordLen)
+	count := min(int(set.answerCount), room/recordLen)
 	remaining := count * recordLen
-	nearestEnd := int(set.nearest) * recordLen
+	nearestEnd := int(set.nearestCount) * recordLen
 
 	for _, group := range [2]string{set.body[:nearestEnd], set.body[nearestEnd:]} {
 		if len(group) == 0 {
@@ -439,7 +439,7 @@ func appendRotatedAddrs(msg []byte, set *rrset, room int, rotation uint32) ([]by
 		}
 	}
 
-	truncated := count < int(set.answers) || !set.complete
+	truncated := count < int(set.answerCount) || !set.hasAllRecords
 	return msg, Answer{Answers: uint16(count), Truncated: truncated}
 }
 

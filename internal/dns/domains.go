@@ -32,11 +32,11 @@ func (z *zone) matchWireDomain(wire string) string {
 	return cmp.Or(extraDomain, z.domain)
 }
 
-// setWithDomain sets n to the leading labels of src, followed by domain; labels says how many to keep. It returns false
+// setFromLabelsAndDomain sets n to the leading labels of src, followed by domain; labels says how many to keep. It returns false
 // if the result is too long.
-func (n *Name) setWithDomain(src *Name, labels int, domain string) bool {
+func (n *Name) setFromLabelsAndDomain(src *Name, labels int, domain string) bool {
 	var buf [maxNameLen]byte
-	wire := append(buf[:0], src.wire[:src.starts[labels]]...)
+	wire := append(buf[:0], src.wire[:src.labelOffsets[labels]]...)
 	wire = append(wire, domain...)
 	_, ok := n.Parse(wire)
 	return ok
@@ -45,7 +45,7 @@ func (n *Name) setWithDomain(src *Name, labels int, domain string) bool {
 // AppendPTR is like AppendAnswer for a PTR query, but puts the targets into the given domain. domain is a wire name; if
 // it is empty, the cluster domain is used.
 func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, Answer) {
-	if a := v.findReverse(n); a != nil {
+	if a := v.findAddrByReverseName(n); a != nil {
 		return a.appendPTR(msg, v.tree.zone, cmp.Or(domain, v.tree.zone.domain), limit)
 	}
 	return v.AppendAnswer(msg, n, TypePTR, limit, 0)
@@ -59,7 +59,7 @@ func (v View) appendInExtraDomain(
 ) ([]byte, Answer) {
 	set := entry.findRRSet(qtype)
 	body := []byte(set.body)
-	answer := Answer{Truncated: !set.complete}
+	answer := Answer{Truncated: !set.hasAllRecords}
 	questionEnd := len(msg)
 
 	targetStart := recordHeaderLen // offset of the target within a record
@@ -70,7 +70,7 @@ func (v View) appendInExtraDomain(
 	// Copy the answer records with the new domain. That changes their length, so remember where each target has moved to.
 	movedTargets := map[int]int{} // offset as rendered -> offset in msg
 	offset := 0
-	for range set.answers {
+	for range set.answerCount {
 		start := len(msg)
 		next := NextRecordOffset(body, offset)
 		msg = append(msg, body[offset:next-len(v.tree.zone.domain)]...)
@@ -91,7 +91,7 @@ func (v View) appendInExtraDomain(
 	}
 
 	// Copy the additional records that fit, and point their owners to the moved targets.
-	for range set.extra {
+	for range set.additionalCount {
 		next := NextRecordOffset(body, offset)
 		oldOwner := int(binary.BigEndian.Uint16(body[offset:]) &^ pointerBits) // the offset within the pointer
 		owner := movedTargets[oldOwner]

@@ -31,8 +31,8 @@ func Explain(s *model.Snapshot, z Zone, name string) (r Explanation, ok bool) {
 	return explainName(s, wireZone, name, 0)
 }
 
-// explainName implements Explain. aliasDepth is the number of ExternalName Services that were followed to reach name.
-func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (Explanation, bool) {
+// explainName implements Explain. externalNameHops is the number of ExternalName Services that were followed to reach name.
+func explainName(s *model.Snapshot, z *zone, name string, externalNameHops int) (Explanation, bool) {
 	wire, valid := ParseName(name)
 	if !valid {
 		return Explanation{Text: fmt.Sprintf("%q is not a domain name: a label is empty or longer than 63 bytes", name)}, true
@@ -45,18 +45,18 @@ func explainName(s *model.Snapshot, z *zone, name string, aliasDepth int) (Expla
 
 	// An ExternalName may point into an extra domain, outside its svc subdomain. The Corefile's fallthrough option may
 	// send such a name to an upstream, so it need not be an error.
-	mayFallThrough := aliasDepth > 0 && domain != z.domain && !strings.HasSuffix(prefix, ".svc")
+	mayFallThrough := externalNameHops > 0 && domain != z.domain && !strings.HasSuffix(prefix, ".svc")
 	if mayFallThrough || !inDomain {
 		return Explanation{}, false
 	}
 
 	x := explainer{
-		snapshot:        s,
-		zone:            z,
-		domain:          domain,
-		name:            name,
-		clusterWireName: strings.TrimSuffix(wire, domain) + z.domain,
-		aliasDepth:      aliasDepth,
+		snapshot:         s,
+		zone:             z,
+		domain:           domain,
+		name:             name,
+		clusterWireName:  strings.TrimSuffix(wire, domain) + z.domain,
+		externalNameHops: externalNameHops,
 	}
 	if prefix != "" {
 		x.labels = strings.Split(prefix[1:], ".")
@@ -71,14 +71,14 @@ const maxAdvice = 3
 
 // explainer builds the Explanation of one name.
 type explainer struct {
-	snapshot        *model.Snapshot
-	zone            *zone
-	domain          string   // wire name of the domain that contains the name
-	name            string   // the name as text, without the final dot
-	clusterWireName string   // the name in wire format, with domain replaced by the cluster domain
-	labels          []string // the labels of the name below domain
-	aliasDepth      int      // number of ExternalName Services followed so far
-	result          Explanation
+	snapshot         *model.Snapshot
+	zone             *zone
+	domain           string   // wire name of the domain that contains the name
+	name             string   // the name as text, without the final dot
+	clusterWireName  string   // the name in wire format, with domain replaced by the cluster domain
+	labels           []string // the labels of the name below domain
+	externalNameHops int      // number of ExternalName Services followed so far
+	result           Explanation
 }
 
 func (x *explainer) setReason(format string, args ...any) {
@@ -184,8 +184,8 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 	if i := slices.IndexFunc(records.names, func(n nameRecords) bool { return n.name == x.clusterWireName }); i >= 0 {
 		match = records.names[i]
 	}
-	isDashedName := func(p ptrRecord) bool { return p.dashed && p.target == x.clusterWireName }
-	if len(match.items) > 0 || slices.ContainsFunc(records.ptrs, isDashedName) {
+	isDashedName := func(p ptrRecord) bool { return p.isDashed && p.target == x.clusterWireName }
+	if len(match.addrRecords) > 0 || slices.ContainsFunc(records.ptrs, isDashedName) {
 		return // the name has an address
 	}
 
@@ -211,11 +211,11 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 // explainExternalName explains why the target of an ExternalName Service has no address. Targets outside the cluster
 // are not checked, because upstreams resolve them.
 func (x *explainer) explainExternalName(name model.ServiceName, target string) {
-	if x.aliasDepth >= maxCNAMEChain {
+	if x.externalNameHops >= maxCNAMEChain {
 		x.setReason("the aliases from Service %s lead in a circle", name)
 		return
 	}
-	if r, ok := explainName(x.snapshot, x.zone, target, x.aliasDepth+1); ok {
+	if r, ok := explainName(x.snapshot, x.zone, target, x.externalNameHops+1); ok {
 		x.setReason("Service %s is an alias of %s, and %s", name, target, r.Text)
 		x.result.Advice = r.Advice
 		x.result.MissingService = r.MissingService

@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	rootBits   = 7 // hash bits that select a branch
-	branchBits = 6 // hash bits that select a shard within the branch
-	fanOut     = 1 << branchBits
+	rootBits        = 7 // hash bits that select a branch
+	branchBits      = 6 // hash bits that select a shard within the branch
+	shardsPerBranch = 1 << branchBits
 )
 
 // keyed is the constraint for the values of an index: pointers to structs that contain their own key.
@@ -30,8 +30,8 @@ type index[V keyed] struct {
 
 // branch is the middle level of an index.
 type branch[V keyed] struct {
-	generation uint64            // generation of the edit that created the branch
-	shards     [fanOut]*shard[V] // indexed by shardIndex
+	generation uint64                     // generation of the edit that created the branch
+	shards     [shardsPerBranch]*shard[V] // indexed by shardIndex
 }
 
 // shard is a small hash table with linear probing. The number of slots is a power of two, and at least a quarter of
@@ -51,7 +51,7 @@ type slot[V keyed] struct {
 func branchIndex(hash uint64) uint64 { return hash >> (64 - rootBits) }
 
 // shardIndex selects a shard by the bits of a hash that follow those of branchIndex.
-func shardIndex(hash uint64) uint64 { return (hash >> (64 - rootBits - branchBits)) % fanOut }
+func shardIndex(hash uint64) uint64 { return (hash >> (64 - rootBits - branchBits)) % shardsPerBranch }
 
 func (s slot[V]) isUsed() bool {
 	var free V
@@ -217,7 +217,7 @@ func (x *index[V]) delete(key string) {
 	// Drop empty shards and branches. They are small, but each could keep a whole heap page alive.
 	b := x.branches[branchIndex(hash)]
 	b.shards[shardIndex(hash)] = nil
-	if b.shards == [fanOut]*shard[V]{} {
+	if b.shards == [shardsPerBranch]*shard[V]{} {
 		x.branches[branchIndex(hash)] = nil
 	}
 }

@@ -20,10 +20,10 @@ const (
 // Name is a parsed query name in lower-case wire format. A Name can be reused for the next query, so that parsing does
 // not allocate.
 type Name struct {
-	wire   [maxNameLen]byte
-	length int                  // used bytes of wire, including the root label
-	starts [maxLabels + 1]uint8 // offset of each label in wire
-	labels int                  // number of labels, not counting the root
+	wire         [maxNameLen]byte
+	length       int                  // used bytes of wire, including the root label
+	labelOffsets [maxLabels + 1]uint8 // offset of each label in wire
+	labelCount   int                  // number of labels, not counting the root
 }
 
 // Parse reads an uncompressed name from the start of b and returns its length on the wire. It rejects compression
@@ -31,14 +31,14 @@ type Name struct {
 // query.
 func (n *Name) Parse(b []byte) (length int, ok bool) {
 	n.length = 0
-	n.labels = 0
+	n.labelCount = 0
 	for i := 0; i < len(b) && i < maxNameLen; {
 		// Each label is a length byte followed by its text. A length of zero is the root label, which ends the name.
 		labelLen := int(b[i])
 		if labelLen == 0 {
 			n.wire[i] = 0
 			n.length = i + 1
-			n.starts[n.labels] = uint8(i)
+			n.labelOffsets[n.labelCount] = uint8(i)
 			return n.length, true
 		}
 
@@ -47,8 +47,8 @@ func (n *Name) Parse(b []byte) (length int, ok bool) {
 			return 0, false
 		}
 
-		n.starts[n.labels] = uint8(i)
-		n.labels++
+		n.labelOffsets[n.labelCount] = uint8(i)
+		n.labelCount++
 		n.wire[i] = byte(labelLen)
 		for j := i + 1; j < next; j++ {
 			n.wire[j] = toLower(b[j])
@@ -65,11 +65,11 @@ func (n *Name) Wire() []byte { return n.wire[:n.length] }
 func (n *Name) String() string { return formatName(string(n.Wire())) }
 
 // suffixFrom returns the name in wire format without its first i labels.
-func (n *Name) suffixFrom(i int) []byte { return n.wire[n.starts[i]:n.length] }
+func (n *Name) suffixFrom(i int) []byte { return n.wire[n.labelOffsets[i]:n.length] }
 
 // label returns the i-th label from the left, without its length byte.
 func (n *Name) label(i int) []byte {
-	start := int(n.starts[i])
+	start := int(n.labelOffsets[i])
 	return n.wire[start+1 : start+1+int(n.wire[start])]
 }
 
@@ -94,7 +94,7 @@ func (n *Name) matchReverseZone(prefix netip.Prefix) (depth int, ok bool) {
 
 // parseReverseAddr returns the address that n encodes, if n is a complete name in in-addr.arpa or ip6.arpa.
 func (n *Name) parseReverseAddr() (addr netip.Addr, ok bool) {
-	switch n.labels {
+	switch n.labelCount {
 	case reverseIPv4Labels:
 		addr, _, ok = n.parseReverseIPv4(32)
 	case reverseIPv6Labels:
@@ -107,7 +107,7 @@ func (n *Name) parseReverseAddr() (addr netip.Addr, ok bool) {
 // is the number of leading labels that were not needed.
 func (n *Name) parseReverseIPv4(bits int) (_ netip.Addr, depth int, ok bool) {
 	octets := (bits + 7) / 8
-	suffixStart := n.labels - arpaLabels
+	suffixStart := n.labelCount - arpaLabels
 	depth = suffixStart - octets
 	if depth < 0 || string(n.suffixFrom(suffixStart)) != inAddrArpa {
 		return netip.Addr{}, 0, false
@@ -128,7 +128,7 @@ func (n *Name) parseReverseIPv4(bits int) (_ netip.Addr, depth int, ok bool) {
 // the number of leading labels that were not needed.
 func (n *Name) parseReverseIPv6(bits int) (_ netip.Addr, depth int, ok bool) {
 	nibbles := (bits + 3) / 4
-	suffixStart := n.labels - arpaLabels
+	suffixStart := n.labelCount - arpaLabels
 	depth = suffixStart - nibbles
 	if depth < 0 || string(n.suffixFrom(suffixStart)) != ip6Arpa {
 		return netip.Addr{}, 0, false

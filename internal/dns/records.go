@@ -12,26 +12,26 @@ import (
 // serviceRecords holds the DNS records of one Service. They are sorted, so that two sets of records can be compared
 // element by element.
 type serviceRecords struct {
-	service string // wire name of the Service
-	names   []nameRecords
-	ptrs    []ptrRecord
+	serviceWireName string // wire name of the Service
+	names           []nameRecords
+	ptrs            []ptrRecord
 }
 
 // nameRecords holds the records of one name below the cluster domain. A name with neither items nor a CNAME is an empty
 // non-terminal: it exists only because there are names below it (RFC 8020).
 type nameRecords struct {
-	name  string // in wire format
-	items []addrRecord
-	cname string // wire name of the target, for an ExternalName Service
+	name        string // in wire format
+	addrRecords []addrRecord
+	cname       string // wire name of the target, for an ExternalName Service
 }
 
 // addrRecord is one address and port that a name resolves to. The A, AAAA and SRV records of the name are derived from
 // it.
 type addrRecord struct {
-	target   string // wire name that the SRV record points to
-	addr     netip.Addr
-	port     uint16 // 0 means no SRV record, as for a Service without ports
-	distance uint8  // lower values are answered first; see topologyDistance
+	srvTarget string // wire name that the SRV record points to
+	addr      netip.Addr
+	port      uint16 // 0 means no SRV record, as for a Service without ports
+	distance  uint8  // lower values are answered first; see topologyDistance
 }
 
 func (a addrRecord) compare(b addrRecord) int {
@@ -39,7 +39,7 @@ func (a addrRecord) compare(b addrRecord) int {
 		cmp.Compare(a.distance, b.distance),
 		a.addr.Compare(b.addr),
 		cmp.Compare(a.port, b.port),
-		strings.Compare(a.target, b.target),
+		strings.Compare(a.srvTarget, b.srvTarget),
 	)
 }
 
@@ -53,26 +53,26 @@ type ptrRecord struct {
 type ptrName struct {
 	target      string // in wire format
 	port        uint16 // port of the endpoint, or 0
-	count       uint16 // how often the Service lists this endpoint; SRV weights depend on it
+	occurrences uint16 // how often the Service lists this endpoint; SRV weights depend on it
 	isClusterIP bool   // the address is a ClusterIP; this name then hides any endpoint names of the same address
-	dashed      bool   // the first label of target is the address with dashes, not a hostname
+	isDashed    bool   // the first label of target is the address with dashes, not a hostname
 }
 
 // compare sorts the names of ClusterIPs first, then hostnames, and dashed names last.
 func (a ptrRecord) compare(b ptrRecord) int {
 	return cmp.Or(
 		compareTrueFirst(a.isClusterIP, b.isClusterIP),
-		compareTrueFirst(b.dashed, a.dashed),
+		compareTrueFirst(b.isDashed, a.isDashed),
 		strings.Compare(a.target, b.target),
 		a.addr.Compare(b.addr),
 		cmp.Compare(a.port, b.port),
-		cmp.Compare(a.count, b.count),
+		cmp.Compare(a.occurrences, b.occurrences),
 	)
 }
 
 // equalExceptCount reports whether a and b are equal when their count is ignored.
 func (a ptrRecord) equalExceptCount(b ptrRecord) bool {
-	a.count = b.count
+	a.occurrences = b.occurrences
 	return a == b
 }
 
@@ -99,9 +99,9 @@ func (z *zone) recordsOf(svc *model.Service, node *model.Node) serviceRecords {
 	}
 
 	builder := recordBuilder{
-		service:     name,
-		usePodNames: z.options.EndpointPodNames,
-		names:       make([]nameRecords, 0, 1+2*len(svc.Ports)),
+		serviceWireName: name,
+		usePodNames:     z.options.EndpointPodNames,
+		names:           make([]nameRecords, 0, 1+2*len(svc.Ports)),
 	}
 	if svc.Type == model.TypeExternalName {
 		builder.addExternalName(svc.ExternalName)
@@ -120,11 +120,11 @@ func (z *zone) recordsOf(svc *model.Service, node *model.Node) serviceRecords {
 
 // recordBuilder collects the records of one Service.
 type recordBuilder struct {
-	service     string // wire name of the Service
-	usePodNames bool   // see Options.EndpointPodNames
-	names       []nameRecords
-	indexByName map[string]int // position in names; nil while there are at most maxLinearSearchNames
-	ptrs        []ptrRecord
+	serviceWireName string // wire name of the Service
+	usePodNames     bool   // see Options.EndpointPodNames
+	names           []nameRecords
+	indexByName     map[string]int // position in names; nil while there are at most maxLinearSearchNames
+	ptrs            []ptrRecord
 }
 
 // maxLinearSearchNames is the number of names up to which a linear search is faster than building a map.
@@ -163,17 +163,17 @@ func (b *recordBuilder) addRecord(name string, record addrRecord) {
 		return
 	}
 	n := b.findOrAddName(name)
-	n.items = append(n.items, record)
+	n.addrRecords = append(n.addrRecords, record)
 }
 
 // addPort adds a record to the name of the Service. For a named port, it also adds it to _PORT._PROTOCOL.SERVICE.
 func (b *recordBuilder) addPort(portName string, protocol model.Protocol, record addrRecord) {
-	b.addRecord(b.service, record)
+	b.addRecord(b.serviceWireName, record)
 	if portName == "" {
 		return
 	}
 
-	protocolName := prependLabels(b.service, "_"+protocol.String())
+	protocolName := prependLabels(b.serviceWireName, "_"+protocol.String())
 	srvName := prependLabels(protocolName, "_"+portName)
 	if srvName != "" {
 		b.findOrAddName(protocolName) // an empty non-terminal
@@ -188,21 +188,21 @@ func (b *recordBuilder) addExternalName(target string) {
 		return
 	}
 	if wire, ok := ParseName(target); ok && wire != rootName {
-		b.findOrAddName(b.service).cname = wire
+		b.findOrAddName(b.serviceWireName).cname = wire
 	}
 }
 
 // addClusterIPs adds the records for the ClusterIPs of svc. With ptrOnly it adds just their PTR records, which remain
 // even when Options.IgnoreEmptyService hides the Service.
 func (b *recordBuilder) addClusterIPs(svc *model.Service, ptrOnly bool) {
-	name := ptrName{target: b.service, count: 1, isClusterIP: true}
+	name := ptrName{target: b.serviceWireName, occurrences: 1, isClusterIP: true}
 	for _, addr := range svc.ClusterIPs {
 		b.ptrs = append(b.ptrs, ptrRecord{addr: addr, ptrName: name})
 		if ptrOnly {
 			continue
 		}
 		for _, port := range svc.Ports {
-			b.addPort(port.Name, port.Protocol, addrRecord{target: b.service, addr: addr, port: port.Port})
+			b.addPort(port.Name, port.Protocol, addrRecord{srvTarget: b.serviceWireName, addr: addr, port: port.Port})
 		}
 	}
 }
@@ -225,7 +225,7 @@ func (b *recordBuilder) addEndpoints(svc *model.Service, node *model.Node) {
 		}
 
 		name, dashed := b.endpointName(backend)
-		record := addrRecord{target: name, addr: backend.Addr.Addr(), port: backend.Addr.Port()}
+		record := addrRecord{srvTarget: name, addr: backend.Addr.Addr(), port: backend.Addr.Port()}
 		if !dashed { // dashed names are rendered on demand; see View.findName
 			b.addRecord(name, record)
 		}
@@ -233,7 +233,7 @@ func (b *recordBuilder) addEndpoints(svc *model.Service, node *model.Node) {
 		if name == "" { // too long for DNS, so no record can point to it
 			record.port = 0 // suppresses the SRV record
 		} else {
-			ptr := ptrName{target: name, port: record.port, count: 1, dashed: dashed}
+			ptr := ptrName{target: name, port: record.port, occurrences: 1, isDashed: dashed}
 			b.ptrs = append(b.ptrs, ptrRecord{addr: record.addr, ptrName: ptr})
 		}
 
@@ -248,12 +248,12 @@ func (b *recordBuilder) addEndpoints(svc *model.Service, node *model.Node) {
 // name if that is enabled and short enough, else the address with dashes.
 func (b *recordBuilder) endpointName(backend *model.Backend) (name string, dashed bool) {
 	if backend.Hostname != "" {
-		return prependLabels(b.service, backend.Hostname), false
+		return prependLabels(b.serviceWireName, backend.Hostname), false
 	}
 	if _, pod, ok := strings.Cut(backend.Pod, "/"); ok && b.usePodNames && len(pod) <= maxLabelLen {
-		return prependLabels(b.service, pod), false
+		return prependLabels(b.serviceWireName, pod), false
 	}
-	return prependLabels(b.service, dashedLabel(backend.Addr.Addr())), true
+	return prependLabels(b.serviceWireName, dashedLabel(backend.Addr.Addr())), true
 }
 
 // topologyDistance ranks a backend by the Service's trafficDistribution, as seen from node. Answers list lower values
@@ -274,7 +274,7 @@ func topologyDistance(svc *model.Service, backend *model.Backend, node *model.No
 // build sorts the collected records, merges duplicate PTR records, and returns the result.
 func (b *recordBuilder) build() serviceRecords {
 	for i := range b.names {
-		slices.SortFunc(b.names[i].items, addrRecord.compare)
+		slices.SortFunc(b.names[i].addrRecords, addrRecord.compare)
 	}
 	slices.SortFunc(b.names, func(x, y nameRecords) int { return strings.Compare(x.name, y.name) })
 	slices.SortFunc(b.ptrs, ptrRecord.compare)
@@ -283,17 +283,17 @@ func (b *recordBuilder) build() serviceRecords {
 	merged := b.ptrs[:0]
 	for _, ptr := range b.ptrs {
 		if last := len(merged) - 1; last >= 0 && merged[last].equalExceptCount(ptr) {
-			merged[last].count++
+			merged[last].occurrences++
 		} else {
 			merged = append(merged, ptr)
 		}
 	}
-	return serviceRecords{service: b.service, names: b.names, ptrs: merged}
+	return serviceRecords{serviceWireName: b.serviceWireName, names: b.names, ptrs: merged}
 }
 
 // equal reports whether a and b have the same records. It does not compare their names.
 func (a nameRecords) equal(b nameRecords) bool {
-	return a.cname == b.cname && slices.Equal(a.items, b.items)
+	return a.cname == b.cname && slices.Equal(a.addrRecords, b.addrRecords)
 }
 
 func (r serviceRecords) equal(other serviceRecords) bool {
@@ -307,7 +307,7 @@ func (r serviceRecords) equal(other serviceRecords) bool {
 // If a name is in both but all its records differ, it keeps the old records. Otherwise clients would cache an NXDOMAIN.
 // This is safe because the old addresses stay programmed until the new ones are published.
 func intersectRecords(old, next serviceRecords) serviceRecords {
-	common := serviceRecords{service: old.service}
+	common := serviceRecords{serviceWireName: old.serviceWireName}
 	compareName := func(n nameRecords, name string) int { return strings.Compare(n.name, name) }
 	for _, oldName := range old.names {
 		i, ok := slices.BinarySearchFunc(next.names, oldName.name, compareName)
@@ -316,13 +316,13 @@ func intersectRecords(old, next serviceRecords) serviceRecords {
 		}
 
 		kept := nameRecords{name: oldName.name, cname: oldName.cname}
-		for _, record := range oldName.items {
-			if _, ok := slices.BinarySearchFunc(next.names[i].items, record, addrRecord.compare); ok {
-				kept.items = append(kept.items, record)
+		for _, record := range oldName.addrRecords {
+			if _, ok := slices.BinarySearchFunc(next.names[i].addrRecords, record, addrRecord.compare); ok {
+				kept.addrRecords = append(kept.addrRecords, record)
 			}
 		}
-		if len(kept.items) == 0 {
-			kept.items = oldName.items
+		if len(kept.addrRecords) == 0 {
+			kept.addrRecords = oldName.addrRecords
 		}
 		common.names = append(common.names, kept)
 	}

@@ -11,7 +11,7 @@ func (t *Table) DryRun(svc *model.Service, node *model.Node) {
 		renderName(name, z.ttl)
 	}
 	for _, ptr := range records.ptrs {
-		entry := addrEntry{rawAddr: string(ptr.addr.AsSlice()), names: []ptrName{ptr.storedForm(records.service)}}
+		entry := addrEntry{rawAddr: string(ptr.addr.AsSlice()), names: []ptrName{ptr.storedForm(records.serviceWireName)}}
 		entry.appendPTR(nil, z, z.domain, maxMessageLen)
 	}
 }

@@ -36,37 +36,37 @@ const (
 	typeClassLen    = 4 // the type and class that follow a name
 	recordHeaderLen = 12
 	srvFixedLen     = 6 // the priority, weight and port that precede an SRV target
-	sizeA           = 16
-	sizeAAAA        = 28
+	aRecordLen      = 16
+	aaaaRecordLen   = 28
 	maxMessageLen   = 65535
 	typicalBodySize = 256 // initial buffer for a record set, small enough to stay on the stack
 )
 
 // Name compression (RFC 1035, 4.1.4).
 const (
-	pointerBits      = 0xC000                  // marks the remaining 14 bits as an offset into the message
-	maxPointerOffset = 1<<14 - 1               // highest offset that a pointer can reach
-	questionPtr      = pointerBits | headerLen // points to the name in the question
+	pointerBits         = 0xC000                  // marks the remaining 14 bits as an offset into the message
+	maxPointerOffset    = 1<<14 - 1               // highest offset that a pointer can reach
+	questionNamePointer = pointerBits | headerLen // points to the name in the question
 )
 
 // rrset is the pre-rendered answer for one name and query type.
 type rrset struct {
-	qtype    uint16
-	answers  uint16 // number of answer records
-	extra    uint16 // number of additional records, which follow the answers
-	nearest  uint16 // number of leading A or AAAA records that have the lowest topology distance
-	complete bool   // false if records were left out because no message could hold them
-	body     string // the records in wire format
+	qtype           uint16
+	answerCount     uint16 // number of answer records
+	additionalCount uint16 // number of additional records, which follow the answers
+	nearestCount    uint16 // number of leading A or AAAA records that have the lowest topology distance
+	hasAllRecords   bool   // false if records were left out because no message could hold them
+	body            string // the records in wire format
 }
 
 // addrRecordLen returns the size of each record in an A or AAAA set.
-func (s *rrset) addrRecordLen() int { return len(s.body) / int(s.answers) }
+func (s *rrset) addrRecordLen() int { return len(s.body) / int(s.answerCount) }
 
 // nameEntry is a name in the tree, with its pre-rendered answers. It is immutable.
 type nameEntry struct {
-	name string // in wire format
-	sets []rrset
-	refs int // reference count, used only for the names of namespaces; see Table.addNamespaceRefs
+	name          string // in wire format
+	rrsets        []rrset
+	namespaceRefs int // reference count, used only for the names of namespaces; see Table.addNamespaceRefs
 }
 
 func (e *nameEntry) key() string { return e.name }
@@ -80,9 +80,9 @@ func (e *nameEntry) cnameTarget() string {
 }
 
 func (e *nameEntry) findRRSet(qtype uint16) *rrset {
-	for i := range e.sets {
-		if e.sets[i].qtype == qtype {
-			return &e.sets[i]
+	for i := range e.rrsets {
+		if e.rrsets[i].qtype == qtype {
+			return &e.rrsets[i]
 		}
 	}
 	return nil
@@ -94,37 +94,37 @@ func answerSectionOffset(name string) int { return headerLen + len(name) + typeC
 // renderName renders the answers of a name in wire format.
 func renderName(n nameRecords, ttl uint32) *nameEntry {
 	if n.cname != "" {
-		return &nameEntry{name: n.name, sets: []rrset{singleRecordSet(TypeCNAME, ttl, n.cname)}}
+		return &nameEntry{name: n.name, rrsets: []rrset{singleRecordSet(TypeCNAME, ttl, n.cname)}}
 	}
 
 	sets := []rrset{
-		renderAddrSet(n.items, TypeA, ttl),
-		renderAddrSet(n.items, TypeAAAA, ttl),
-		renderSRVSet(n.name, n.items, ttl),
+		renderAddrSet(n.addrRecords, TypeA, ttl),
+		renderAddrSet(n.addrRecords, TypeAAAA, ttl),
+		renderSRVSet(n.name, n.addrRecords, ttl),
 	}
-	sets = slices.DeleteFunc(sets, func(set rrset) bool { return set.answers == 0 })
-	return &nameEntry{name: n.name, sets: append([]rrset(nil), sets...)} // the copy drops the unused capacity
+	sets = slices.DeleteFunc(sets, func(set rrset) bool { return set.answerCount == 0 })
+	return &nameEntry{name: n.name, rrsets: append([]rrset(nil), sets...)} // the copy drops the unused capacity
 }
 
 // renderAddrSet renders the A or AAAA records of a name, without duplicates.
 func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
-	set := rrset{qtype: qtype, complete: true}
+	set := rrset{qtype: qtype, hasAllRecords: true}
 	body := make([]byte, 0, typicalBodySize)
 	seen := make(map[netip.Addr]bool, len(items))
 	for _, record := range items {
 		if record.addr.Is4() != (qtype == TypeA) || seen[record.addr] {
 			continue
 		}
-		if len(body) > maxMessageLen-maxNameLen-sizeAAAA { // leave room for the question and this record
-			set.complete = false
+		if len(body) > maxMessageLen-maxNameLen-aaaaRecordLen { // leave room for the question and this record
+			set.hasAllRecords = false
 			break
 		}
 
 		seen[record.addr] = true
-		body = appendAddr(body, questionPtr, ttl, record.addr)
-		set.answers++
+		body = appendAddr(body, questionNamePointer, ttl, record.addr)
+		set.answerCount++
 		if record.distance == items[0].distance { // items are sorted by topology distance, nearest first
-			set.nearest++
+			set.nearestCount++
 		}
 	}
 
@@ -142,41 +142,41 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 		port   uint16
 	}
 
-	set := rrset{qtype: TypeSRV, complete: true}
+	set := rrset{qtype: TypeSRV, hasAllRecords: true}
 	body := make([]byte, 0, typicalBodySize)
 	weight := uint16(max(1, math.Floor(100/float64(100*len(items))*100)))
 	targetOffsets := map[string]int{} // where each target first appears in the message
 	seen := map[targetPort]bool{}
 
 	for _, item := range items {
-		key := targetPort{target: item.target, port: item.port}
+		key := targetPort{target: item.srvTarget, port: item.port}
 		if item.port == 0 || seen[key] { // port 0 marks an item without an SRV record
 			continue
 		}
 		if len(body) > maxBodyLen {
-			set.complete = false
+			set.hasAllRecords = false
 			break
 		}
 		seen[key] = true
 
-		body = appendHeader(body, questionPtr, TypeSRV, ttl, srvFixedLen+len(item.target))
+		body = appendRecordHeader(body, questionNamePointer, TypeSRV, ttl, srvFixedLen+len(item.srvTarget))
 		body = binary.BigEndian.AppendUint16(body, 0) // priority
 		body = binary.BigEndian.AppendUint16(body, weight)
 		body = binary.BigEndian.AppendUint16(body, item.port)
-		if _, ok := targetOffsets[item.target]; !ok {
-			targetOffsets[item.target] = answerSectionOffset(name) + len(body)
+		if _, ok := targetOffsets[item.srvTarget]; !ok {
+			targetOffsets[item.srvTarget] = answerSectionOffset(name) + len(body)
 		}
-		body = append(body, item.target...)
-		set.answers++
+		body = append(body, item.srvTarget...)
+		set.answerCount++
 	}
 
 	// Append the targets' addresses, each with a compression pointer to its target as the owner. Skip targets that are too
 	// far into the message for a pointer; such a reply is far too large for UDP anyway.
 	for _, glue := range glueRecords(items) {
-		offset, ok := targetOffsets[glue.target]
+		offset, ok := targetOffsets[glue.srvTarget]
 		if ok && offset <= maxPointerOffset && len(body) < maxBodyLen {
 			body = appendAddr(body, pointerBits|uint16(offset), ttl, glue.addr)
-			set.extra++
+			set.additionalCount++
 		}
 	}
 
@@ -188,14 +188,14 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 func glueRecords(items []addrRecord) []addrRecord {
 	glue := slices.DeleteFunc(slices.Clone(items), func(item addrRecord) bool { return item.port == 0 })
 	slices.SortFunc(glue, func(a, b addrRecord) int {
-		return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.target, b.target))
+		return cmp.Or(a.addr.Compare(b.addr), strings.Compare(a.srvTarget, b.srvTarget))
 	})
-	return slices.CompactFunc(glue, func(a, b addrRecord) bool { return a.addr == b.addr && a.target == b.target })
+	return slices.CompactFunc(glue, func(a, b addrRecord) bool { return a.addr == b.addr && a.srvTarget == b.srvTarget })
 }
 
-// appendHeader appends the part of a record that precedes its data. owner is a compression pointer, and length is the
+// appendRecordHeader appends the part of a record that precedes its data. owner is a compression pointer, and length is the
 // size of the data.
-func appendHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte {
+func appendRecordHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte {
 	b = binary.BigEndian.AppendUint16(b, owner)
 	b = binary.BigEndian.AppendUint16(b, qtype)
 	b = binary.BigEndian.AppendUint16(b, 1) // class IN
@@ -207,14 +207,14 @@ func appendHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte 
 func appendAddr(b []byte, owner uint16, ttl uint32, a netip.Addr) []byte {
 	if a.Is4() {
 		v := a.As4()
-		return append(appendHeader(b, owner, TypeA, ttl, 4), v[:]...)
+		return append(appendRecordHeader(b, owner, TypeA, ttl, 4), v[:]...)
 	}
 	v := a.As16()
-	return append(appendHeader(b, owner, TypeAAAA, ttl, 16), v[:]...)
+	return append(appendRecordHeader(b, owner, TypeAAAA, ttl, 16), v[:]...)
 }
 
 // singleRecordSet returns a set that consists of one record with the given data.
 func singleRecordSet(qtype uint16, ttl uint32, data string) rrset {
-	header := appendHeader(nil, questionPtr, qtype, ttl, len(data))
-	return rrset{qtype: qtype, answers: 1, complete: true, body: string(header) + data}
+	header := appendRecordHeader(nil, questionNamePointer, qtype, ttl, len(data))
+	return rrset{qtype: qtype, answerCount: 1, hasAllRecords: true, body: string(header) + data}
 }

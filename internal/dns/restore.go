@@ -47,13 +47,13 @@ func (t *Table) Restore(saved ...[]byte) error {
 		t.replaceRecords(tree, name.Namespace, serviceRecords{}, r)
 	}
 
-	t.overrides = state.services
+	t.recordOverrides = state.services
 	t.pending = pendingUpdate{}
-	t.restored = true
-	t.setNameserver(tree, t.serviceAddrs())
+	t.isRestored = true
+	t.setNameserver(tree, t.dnsServiceAddrs())
 
 	tree.revision = state.revision
-	tree.complete = true
+	tree.isSynced = true
 	t.tree.Store(tree.tree)
 	return nil
 }
@@ -109,7 +109,7 @@ func (r serviceRecords) addrsOf(name string) []netip.Addr {
 		if n.name != name {
 			continue
 		}
-		for _, item := range n.items {
+		for _, item := range n.addrRecords {
 			addrs = append(addrs, item.addr)
 		}
 	}
@@ -177,14 +177,14 @@ func (d *decoder) readName(suffix string) string {
 
 // readRecords reads the records of one Service, as written by zone.appendRecords.
 func (d *decoder) readRecords(name model.ServiceName) serviceRecords {
-	records := serviceRecords{service: d.zone.serviceWireName(name)}
-	if records.service == "" {
+	records := serviceRecords{serviceWireName: d.zone.serviceWireName(name)}
+	if records.serviceWireName == "" {
 		d.fail()
 	}
 
 	nameCount := d.readUvarint()
 	for range nameCount {
-		records.names = append(records.names, d.readNameRecords(records.service))
+		records.names = append(records.names, d.readNameRecords(records.serviceWireName))
 		if d.err != nil {
 			return serviceRecords{}
 		}
@@ -192,7 +192,7 @@ func (d *decoder) readRecords(name model.ServiceName) serviceRecords {
 
 	ptrCount := d.readUvarint()
 	for range ptrCount {
-		records.ptrs = append(records.ptrs, d.readPTRRecord(records.service))
+		records.ptrs = append(records.ptrs, d.readPTRRecord(records.serviceWireName))
 		if d.err != nil {
 			return serviceRecords{}
 		}
@@ -214,14 +214,14 @@ func (d *decoder) readNameRecords(service string) nameRecords {
 	itemCount := d.readUvarint()
 	for range itemCount {
 		var item addrRecord
-		item.target = d.readName(service)
+		item.srvTarget = d.readName(service)
 		item.addr = d.readAddr()
 		item.port = binary.BigEndian.Uint16(d.readBytes(2))
 		item.distance = d.readBytes(1)[0]
 		if d.err != nil {
 			return nameRecords{}
 		}
-		n.items = append(n.items, item)
+		n.addrRecords = append(n.addrRecords, item)
 	}
 	return n
 }
@@ -234,8 +234,8 @@ func (d *decoder) readPTRRecord(service string) ptrRecord {
 
 	fields := d.readBytes(6)
 	ptr.port = binary.BigEndian.Uint16(fields)
-	ptr.count = binary.BigEndian.Uint16(fields[2:])
+	ptr.occurrences = binary.BigEndian.Uint16(fields[2:])
 	ptr.isClusterIP = fields[4] == 1
-	ptr.dashed = fields[5] == 1
+	ptr.isDashed = fields[5] == 1
 	return ptr
 }

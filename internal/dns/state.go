@@ -15,9 +15,9 @@ const stateFormat = "names 3"
 
 // State is an immutable snapshot of a complete Table, from which the table can be saved to disk.
 type State struct {
-	zone      *zone
-	base      *model.Snapshot
-	overrides map[model.ServiceName]serviceRecords // see Table.overrides
+	zone            *zone
+	base            *model.Snapshot
+	recordOverrides map[model.ServiceName]serviceRecords // see Table.recordOverrides
 }
 
 // State returns the current state of the table, or nil if no complete snapshot was published yet. It is cheap.
@@ -27,7 +27,7 @@ func (t *Table) State() *State {
 	if !t.base.Complete {
 		return nil
 	}
-	return &State{zone: t.zone, base: t.base, overrides: maps.Clone(t.overrides)}
+	return &State{zone: t.zone, base: t.base, recordOverrides: maps.Clone(t.recordOverrides)}
 }
 
 // AppendChanges appends the changes since an older state of the same table, in the format that Table.Restore reads. It
@@ -71,12 +71,12 @@ func (s *State) AppendChanges(b []byte, since *State) []byte {
 
 // possiblyChangedServices returns the sorted names of the Services whose records may differ between old and s.
 func (s *State) possiblyChangedServices(old *State, changes []model.ServiceChange) []model.ServiceName {
-	names := make([]model.ServiceName, 0, len(changes)+len(s.overrides)+len(old.overrides))
+	names := make([]model.ServiceName, 0, len(changes)+len(s.recordOverrides)+len(old.recordOverrides))
 	for _, change := range changes {
 		names = append(names, change.Name)
 	}
-	names = slices.AppendSeq(names, maps.Keys(s.overrides))
-	names = slices.AppendSeq(names, maps.Keys(old.overrides))
+	names = slices.AppendSeq(names, maps.Keys(s.recordOverrides))
+	names = slices.AppendSeq(names, maps.Keys(old.recordOverrides))
 
 	// New options or a new node location can affect any Service.
 	if s.zone != old.zone || locationOf(s.base.Node) != locationOf(old.base.Node) {
@@ -91,7 +91,7 @@ func (s *State) possiblyChangedServices(old *State, changes []model.ServiceChang
 
 // recordsOf returns the records that are served for a Service in this state.
 func (s *State) recordsOf(name model.ServiceName) serviceRecords {
-	if records, ok := s.overrides[name]; ok {
+	if records, ok := s.recordOverrides[name]; ok {
 		return records
 	}
 	return s.zone.recordsOf(s.base.Service(name), s.base.Node)
@@ -110,9 +110,9 @@ func (z *zone) appendRecords(b []byte, name model.ServiceName, records serviceRe
 	for _, n := range records.names {
 		b = appendString(b, strings.TrimSuffix(n.name, service))
 		b = appendString(b, n.cname)
-		b = binary.AppendUvarint(b, uint64(len(n.items)))
-		for _, item := range n.items {
-			b = appendString(b, strings.TrimSuffix(item.target, service))
+		b = binary.AppendUvarint(b, uint64(len(n.addrRecords)))
+		for _, item := range n.addrRecords {
+			b = appendString(b, strings.TrimSuffix(item.srvTarget, service))
 			b = appendString(b, string(item.addr.AsSlice()))
 			b = binary.BigEndian.AppendUint16(b, item.port)
 			b = append(b, item.distance)
@@ -124,9 +124,9 @@ func (z *zone) appendRecords(b []byte, name model.ServiceName, records serviceRe
 		b = appendString(b, strings.TrimSuffix(ptr.target, service))
 		b = appendString(b, string(ptr.addr.AsSlice()))
 		b = binary.BigEndian.AppendUint16(b, ptr.port)
-		b = binary.BigEndian.AppendUint16(b, ptr.count)
+		b = binary.BigEndian.AppendUint16(b, ptr.occurrences)
 		b = appendBool(b, ptr.isClusterIP)
-		b = appendBool(b, ptr.dashed)
+		b = appendBool(b, ptr.isDashed)
 	}
 	return b
 }

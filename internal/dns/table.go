@@ -18,22 +18,22 @@ type Table struct {
 	mu   sync.Mutex
 	zone *zone
 	base *model.Snapshot // the last published snapshot
-	// overrides holds the records that are served for a Service instead of those computed from base. A Service is here if
+	// recordOverrides holds the records that are served for a Service instead of those computed from base. A Service is here if
 	// Withdraw has removed some of its records, if Publish held it back, or if it was restored from disk.
-	overrides map[model.ServiceName]serviceRecords
+	recordOverrides map[model.ServiceName]serviceRecords
 	// cachedRecords holds the records of large Services in base, so that they are not recomputed on every change.
 	cachedRecords map[*model.Service]serviceRecords
 	pending       pendingUpdate
 
-	restored bool // the records come from an earlier process, and only a complete snapshot may replace them
+	isRestored bool // the records come from an earlier process, and only a complete snapshot may replace them
 }
 
 // pendingUpdate holds the changes from Table.base to the next snapshot. Withdraw and Publish both use it, so the
 // changes are computed only once.
 type pendingUpdate struct {
-	next       *model.Snapshot // nil if no update is pending
-	changes    []serviceChange
-	namespaces []string // namespaces that were added or removed
+	next              *model.Snapshot // nil if no update is pending
+	changes           []serviceChange
+	changedNamespaces []string // namespaces that were added or removed
 }
 
 // serviceChange describes a Service whose records may change.
@@ -41,9 +41,9 @@ type serviceChange struct {
 	name            model.ServiceName
 	old, new        *model.Service // the Service in Table.base and in the next snapshot
 	served, desired serviceRecords
-	// deferred is true if desired is not computed yet, because nothing is served for the Service so far. Publish computes
+	// computeDesiredLater is true if desired is not computed yet, because nothing is served for the Service so far. Publish computes
 	// it later, so that the initial sync holds only a few records in memory at a time.
-	deferred bool
+	computeDesiredLater bool
 }
 
 // minCachedEndpoints is how many endpoints a Service needs for its records to be kept in Table.cachedRecords.
@@ -57,10 +57,10 @@ func NewTable(z Zone) (*Table, error) {
 	}
 
 	t := &Table{
-		zone:          wireZone,
-		base:          model.EmptySnapshot(),
-		overrides:     map[model.ServiceName]serviceRecords{},
-		cachedRecords: map[*model.Service]serviceRecords{},
+		zone:            wireZone,
+		base:            model.EmptySnapshot(),
+		recordOverrides: map[model.ServiceName]serviceRecords{},
+		cachedRecords:   map[*model.Service]serviceRecords{},
 	}
 	t.tree.Store(t.newBaseTree().tree)
 	return t, nil
@@ -74,7 +74,7 @@ func (t *Table) newBaseTree() treeEdit {
 	}
 
 	schemaVersion := singleRecordSet(TypeTXT, 28800, "\x051.1.0") // version of the Kubernetes DNS specification
-	edit.names.put(&nameEntry{name: t.zone.qualify("dns-version"), sets: []rrset{schemaVersion}})
+	edit.names.put(&nameEntry{name: t.zone.qualify("dns-version"), rrsets: []rrset{schemaVersion}})
 
 	t.setNameserver(edit, nil)
 	return edit
@@ -96,28 +96,28 @@ func (t *Table) SetOptions(options Options) {
 	// Build a new tree from the last snapshot. Services with overrides keep the records that are served now.
 	old := t.tree.Load()
 	edit := t.newBaseTree()
-	t.setNameserver(edit, t.serviceAddrs())
+	t.setNameserver(edit, t.dnsServiceAddrs())
 	for ns := range t.base.Namespaces() {
 		t.addNamespaceRefs(edit, ns, 1)
 	}
 	for svc := range t.base.Services() {
-		if _, ok := t.overrides[svc.Name]; !ok {
+		if _, ok := t.recordOverrides[svc.Name]; !ok {
 			t.replaceRecords(edit, svc.Name.Namespace, serviceRecords{}, t.baseRecords(svc, t.base.Node))
 		}
 	}
-	for name, served := range t.overrides {
+	for name, served := range t.recordOverrides {
 		t.replaceRecords(edit, name.Namespace, serviceRecords{}, served)
 	}
 
 	edit.revision = old.revision
-	edit.complete = old.complete
+	edit.isSynced = old.isSynced
 	t.tree.Store(edit.tree)
 }
 
-// serviceAddrs returns the addresses that the table serves for the DNS Service.
-func (t *Table) serviceAddrs() []netip.Addr {
-	name := t.zone.service
-	if records, ok := t.overrides[name]; ok {
+// dnsServiceAddrs returns the addresses that the table serves for the DNS Service.
+func (t *Table) dnsServiceAddrs() []netip.Addr {
+	name := t.zone.dnsService
+	if records, ok := t.recordOverrides[name]; ok {
 		return records.addrsOf(t.zone.serviceWireName(name))
 	}
 	return t.base.Service(name).ClusterAddrs()
@@ -128,9 +128,9 @@ func (t *Table) serviceAddrs() []netip.Addr {
 func (t *Table) setNameserver(edit treeEdit, serviceAddrs []netip.Addr) {
 	nsDNS := nameRecords{name: t.zone.qualify("ns", "dns")}
 	host := nsDNS.name
-	addrs := t.zone.addrs
+	addrs := t.zone.nameserverAddrs
 	if len(serviceAddrs) > 0 {
-		host = t.zone.serviceWireName(t.zone.service)
+		host = t.zone.serviceWireName(t.zone.dnsService)
 		addrs = serviceAddrs
 	}
 
@@ -138,13 +138,13 @@ func (t *Table) setNameserver(edit treeEdit, serviceAddrs []netip.Addr) {
 	nsSet := singleRecordSet(TypeNS, t.zone.ttl, host)
 	hostOffset := uint16(answerSectionOffset(t.zone.domain) + recordHeaderLen)
 	for _, addr := range addrs {
-		nsDNS.items = append(nsDNS.items, addrRecord{addr: addr})
+		nsDNS.addrRecords = append(nsDNS.addrRecords, addrRecord{addr: addr})
 		nsSet.body += string(appendAddr(nil, pointerBits|hostOffset, t.zone.ttl, addr))
-		nsSet.extra++
+		nsSet.additionalCount++
 	}
 
 	edit.names.put(renderName(nsDNS, t.zone.ttl))
-	edit.names.put(&nameEntry{name: t.zone.domain, sets: []rrset{nsSet}})
+	edit.names.put(&nameEntry{name: t.zone.domain, rrsets: []rrset{nsSet}})
 }
 
 // Name returns the component's name for the reports of package apply.
@@ -155,7 +155,7 @@ func (t *Table) Domain() string { return formatName(t.tree.Load().zone.domain) }
 
 // Ready reports whether a complete snapshot was published, and the reason if not.
 func (t *Table) Ready() (ok bool, reason string) {
-	if t.tree.Load().complete {
+	if t.tree.Load().isSynced {
 		return true, ""
 	}
 	return false, "waiting for the first complete reading of Services"
@@ -183,7 +183,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	changes := t.prepareUpdate(next).changes
 	for i := range changes {
 		change := &changes[i]
-		if change.deferred {
+		if change.computeDesiredLater {
 			continue // nothing is served for this Service yet
 		}
 		kept := intersectRecords(change.served, change.desired)
@@ -196,7 +196,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 		}
 		// Remember what is served now, because Publish continues from there.
 		t.replaceRecords(edit, change.name.Namespace, change.served, kept)
-		t.overrides[change.name] = kept
+		t.recordOverrides[change.name] = kept
 		change.served = kept
 	}
 
@@ -216,7 +216,7 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if t.restored && !next.Complete {
+	if t.isRestored && !next.Complete {
 		return nil // the restored records are better than a partial snapshot
 	}
 
@@ -227,9 +227,9 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	}
 
 	// Reset the overrides with a new map, because ranging over a once large map stays slow even after it is cleared.
-	t.overrides = map[model.ServiceName]serviceRecords{}
+	t.recordOverrides = map[model.ServiceName]serviceRecords{}
 	for _, change := range update.changes {
-		if change.deferred {
+		if change.computeDesiredLater {
 			change.desired = t.zone.recordsOf(change.new, next.Node)
 		}
 
@@ -240,28 +240,28 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		}
 
 		if held != nil && held(change.name) {
-			t.overrides[change.name] = change.served
+			t.recordOverrides[change.name] = change.served
 			continue
 		}
 
 		t.replaceRecords(edit, change.name.Namespace, change.served, change.desired)
-		if change.name == t.zone.service { // the NS record follows the addresses of the DNS Service
+		if change.name == t.zone.dnsService { // the NS record follows the addresses of the DNS Service
 			t.setNameserver(edit, change.new.ClusterAddrs())
 		}
 	}
 
 	// A new namespace gains one reference, and a deleted one loses it.
-	for _, ns := range update.namespaces {
+	for _, ns := range update.changedNamespaces {
 		delta := boolToInt(next.HasNamespace(ns)) - boolToInt(t.base.HasNamespace(ns))
 		t.addNamespaceRefs(edit, ns, delta)
 	}
 
 	t.base = next
 	t.pending = pendingUpdate{}
-	t.restored = false
+	t.isRestored = false
 
 	edit.revision = next.Revision
-	edit.complete = edit.complete || next.Complete
+	edit.isSynced = edit.isSynced || next.Complete
 	t.tree.Store(edit.tree)
 	return nil
 }
@@ -276,16 +276,16 @@ func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 
 	diff := model.Diff(t.base, next)
 	update := pendingUpdate{
-		next:       next,
-		namespaces: diff.Namespaces,
-		changes:    make([]serviceChange, 0, len(diff.Services)),
+		next:              next,
+		changedNamespaces: diff.Namespaces,
+		changes:           make([]serviceChange, 0, len(diff.Services)),
 	}
 	for _, change := range diff.Services {
 		update.changes = append(update.changes, t.newServiceChange(change.Name, next))
 	}
 
 	nodeMoved := locationOf(t.base.Node) != locationOf(next.Node)
-	if len(t.overrides) == 0 && !nodeMoved {
+	if len(t.recordOverrides) == 0 && !nodeMoved {
 		t.pending = update
 		return &t.pending
 	}
@@ -302,7 +302,7 @@ func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 		}
 	}
 
-	for name := range t.overrides {
+	for name := range t.recordOverrides {
 		include(name)
 	}
 	if nodeMoved { // rare: the node has a new topology zone
@@ -320,14 +320,14 @@ func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 // newServiceChange collects the records that are served for a Service now, and those that it has in next.
 func (t *Table) newServiceChange(name model.ServiceName, next *model.Snapshot) serviceChange {
 	change := serviceChange{name: name, old: t.base.Service(name), new: next.Service(name)}
-	if served, ok := t.overrides[name]; ok {
+	if served, ok := t.recordOverrides[name]; ok {
 		change.served = served
 	} else {
 		change.served = t.baseRecords(change.old, t.base.Node)
 	}
 
-	change.deferred = change.served.equal(serviceRecords{})
-	if !change.deferred {
+	change.computeDesiredLater = change.served.equal(serviceRecords{})
+	if !change.computeDesiredLater {
 		change.desired = t.zone.recordsOf(change.new, next.Node)
 	}
 	return change
@@ -357,12 +357,12 @@ func (t *Table) replaceRecords(edit treeEdit, namespace string, from, to service
 
 	for _, ptr := range from.ptrs {
 		if _, kept := slices.BinarySearchFunc(to.ptrs, ptr, ptrRecord.compare); !kept {
-			edit.removePTRName(ptr.addr, ptr.storedForm(from.service))
+			edit.removePTRName(ptr.addr, ptr.storedForm(from.serviceWireName))
 		}
 	}
 	for _, ptr := range to.ptrs {
 		if _, existed := slices.BinarySearchFunc(from.ptrs, ptr, ptrRecord.compare); !existed {
-			edit.addPTRName(ptr.addr, ptr.storedForm(to.service))
+			edit.addPTRName(ptr.addr, ptr.storedForm(to.serviceWireName))
 		}
 	}
 
@@ -415,12 +415,12 @@ func (t *Table) addNamespaceRefs(e treeEdit, namespace string, delta int) {
 
 		refs := delta
 		if old := e.names.find([]byte(name)); old != nil {
-			refs += old.refs
+			refs += old.namespaceRefs
 		}
 		if refs == 0 {
 			e.names.delete(name)
 		} else {
-			e.names.put(&nameEntry{name: name, refs: refs})
+			e.names.put(&nameEntry{name: name, namespaceRefs: refs})
 		}
 	}
 }

@@ -22,7 +22,7 @@ import (
 func dump(v View) map[string]string {
 	out := map[string]string{}
 	for e := range v.tree.names.values() {
-		out[formatName(e.name)] = fmt.Sprintf("%v %d", e.sets, e.refs)
+		out[formatName(e.name)] = fmt.Sprintf("%v %d", e.rrsets, e.namespaceRefs)
 	}
 	for a := range v.tree.addresses.values() {
 		out[formatName(ReverseName(a.addr()))] = fmt.Sprint(a.names)

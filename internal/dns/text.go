@@ -18,7 +18,7 @@ func (t *Table) WriteText(w io.Writer) error { return t.View().WriteText(w) }
 // WriteText prints the view; see Table.WriteText.
 func (v View) WriteText(w io.Writer) error {
 	var b bytes.Buffer
-	if !v.tree.complete {
+	if !v.tree.isSynced {
 		b.WriteString("; not every Service was read yet: unknown names are answered with SERVFAIL\n")
 	}
 	for _, r := range v.Records() {
@@ -50,7 +50,7 @@ func (r Record) String() string {
 func (v View) Records() []Record {
 	var groups [][]Record // one for each name
 	for entry := range v.tree.names.values() {
-		groups = append(groups, decodeRRSets(entry.name, entry.sets...))
+		groups = append(groups, decodeRRSets(entry.name, entry.rrsets...))
 	}
 
 	// PTR records and dashed names are not stored, so render them here.
@@ -58,17 +58,17 @@ func (v View) Records() []Record {
 	for entry := range v.tree.addresses.values() {
 		reverseName := ReverseName(entry.addr())
 		body, answer := entry.appendPTR(nil, z, z.domain, maxMessageLen-answerSectionOffset(reverseName))
-		ptrSet := rrset{qtype: TypePTR, answers: answer.Answers, body: string(body)}
+		ptrSet := rrset{qtype: TypePTR, answerCount: answer.Answers, body: string(body)}
 		groups = append(groups, decodeRRSets(reverseName, ptrSet))
 
 		// Each dashed name (10-244-1-5.SERVICE) is listed once, unless a stored hostname spells the same name.
 		for i, name := range entry.names {
-			if !name.dashed || entry.repeatsPreviousName(i) {
+			if !name.isDashed || entry.repeatsPreviousName(i) {
 				continue
 			}
 			host := entry.dashedNameRecords(name.target)
 			if !entry.hasNonDashedName([]byte(host.name)) {
-				groups = append(groups, decodeRRSets(host.name, renderName(host, z.ttl).sets...))
+				groups = append(groups, decodeRRSets(host.name, renderName(host, z.ttl).rrsets...))
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func decodeRRSets(wire string, sets ...rrset) []Record {
 	var records []Record
 	for _, set := range sets {
 		query := newQueryMessage(wire, set.qtype)
-		for _, rr := range unpackAnswers(query, set.answers, []byte(set.body)) {
+		for _, rr := range unpackAnswers(query, set.answerCount, []byte(set.body)) {
 			header := rr.Header()
 			records = append(records, Record{
 				Name: name,

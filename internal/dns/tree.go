@@ -8,7 +8,7 @@ type tree struct {
 	names     index[*nameEntry]
 	addresses index[*addrEntry]
 	revision  uint64
-	complete  bool // false until the initial sync has finished, so names may still be missing
+	isSynced  bool // false until the initial sync has finished, so names may still be missing
 }
 
 func newTree(z *zone) *tree {

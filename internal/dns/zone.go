@@ -53,10 +53,10 @@ type Zone struct {
 // zone is a validated Zone, with its domain in wire format.
 type zone struct {
 	domain          string // lower-case wire name, including the root label
-	labels          int    // number of labels in domain, not counting the root
+	labelCount      int    // number of labels in domain, not counting the root
 	reverseCIDRs    []netip.Prefix
-	addrs           []netip.Addr
-	service         model.ServiceName
+	nameserverAddrs []netip.Addr
+	dnsService      model.ServiceName
 	options         Options
 	ttl             uint32
 	hasNestedDomain bool // some extra domain ends with domain, so it may be a longer match
@@ -69,11 +69,11 @@ func newZone(z Zone) (*zone, error) {
 	}
 
 	parsed := &zone{
-		domain:       domain,
-		labels:       countLabels(domain),
-		reverseCIDRs: z.ReverseCIDRs,
-		addrs:        z.NameserverAddrs,
-		service:      z.DNSService,
+		domain:          domain,
+		labelCount:      countLabels(domain),
+		reverseCIDRs:    z.ReverseCIDRs,
+		nameserverAddrs: z.NameserverAddrs,
+		dnsService:      z.DNSService,
 	}
 	parsed.setOptions(z.Options)
 	return parsed, nil
@@ -157,7 +157,7 @@ const (
 // matchZone finds the zone of the cluster that contains n, preferring the longest domain. depth is the number of labels
 // of n below the apex of that zone. If the zone is one of Options.ExtraDomains, extraDomain is its wire name.
 func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
-	depth, ok = n.depthBelow(z.domain, z.labels)
+	depth, ok = n.depthBelow(z.domain, z.labelCount)
 	if ok && !z.hasNestedDomain {
 		return depth, "", true
 	}
@@ -191,6 +191,6 @@ func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
 
 // depthBelow reports whether n is equal to or below the wire name apex, and returns how many labels n has below it.
 func (n *Name) depthBelow(apex string, apexLabels int) (depth int, ok bool) {
-	depth = n.labels - apexLabels
+	depth = n.labelCount - apexLabels
 	return depth, depth >= 0 && string(n.suffixFrom(depth)) == apex
 }

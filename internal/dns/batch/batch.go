@@ -31,7 +31,7 @@ type mmsghdr struct {
 // system calls, which is safe because the socket never blocks. With ordinary calls, the Go scheduler would hand the CPU
 // to another thread after 20 µs, and a batch takes longer than that.
 type Conn struct {
-	raw syscall.RawConn
+	rawConn syscall.RawConn
 
 	// The received messages.
 	inMsgs  [MaxMessages]mmsghdr
@@ -40,15 +40,15 @@ type Conn struct {
 	inBufs  [MaxMessages][]byte
 
 	// The queued replies.
-	replies    [MaxMessages][]byte
-	replyTo    [MaxMessages]int // index of the message that each reply answers
-	replyCount int
-	out        outgoingMessages
+	replies           [MaxMessages][]byte
+	queryIndexOfReply [MaxMessages]int // index of the message that each reply answers
+	replyCount        int
+	out               outgoingMessages
 
 	// Callbacks for raw. They are created once and exchange data through fields, because a new closure would allocate.
 	recvmmsg, sendmmsg func(fd uintptr) bool
-	sending            []mmsghdr     // input of sendmmsg
-	lastCount          int           // number of messages that the last system call transferred
+	msgsToSend         []mmsghdr     // input of sendmmsg
+	lastMsgCount       int           // number of messages that the last system call transferred
 	lastErrno          syscall.Errno // error of the last system call
 }
 
@@ -59,7 +59,7 @@ func New(conn *net.UDPConn, size int) (*Conn, error) {
 		return nil, err
 	}
 
-	c := &Conn{raw: raw}
+	c := &Conn{rawConn: raw}
 	for i := range MaxMessages {
 		c.inBufs[i] = make([]byte, size)
 		c.replies[i] = make([]byte, 0, size)
@@ -76,14 +76,14 @@ func New(conn *net.UDPConn, size int) (*Conn, error) {
 	c.recvmmsg = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd,
 			uintptr(unsafe.Pointer(&c.inMsgs[0])), MaxMessages, 0, 0, 0)
-		c.lastCount = int(n)
+		c.lastMsgCount = int(n)
 		c.lastErrno = errno
 		return errno != unix.EAGAIN
 	}
 	c.sendmmsg = func(fd uintptr) bool {
 		n, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, fd,
-			uintptr(unsafe.Pointer(&c.sending[0])), uintptr(len(c.sending)), 0, 0, 0)
-		c.lastCount = int(n)
+			uintptr(unsafe.Pointer(&c.msgsToSend[0])), uintptr(len(c.msgsToSend)), 0, 0, 0)
+		c.lastMsgCount = int(n)
 		c.lastErrno = errno
 		return errno != unix.EAGAIN
 	}
@@ -99,12 +99,12 @@ func (c *Conn) Read() (int, error) {
 	}
 
 	for {
-		if err := c.raw.Read(c.recvmmsg); err != nil {
+		if err := c.rawConn.Read(c.recvmmsg); err != nil {
 			return 0, err
 		}
 		switch c.lastErrno {
 		case 0:
-			return c.lastCount, nil
+			return c.lastMsgCount, nil
 		case unix.EINTR:
 			continue
 		default:
@@ -133,7 +133,7 @@ func (c *Conn) ReplyBuffer() []byte { return c.replies[c.replyCount][:0] }
 // QueueReply queues a reply to the i-th message of the last Read. The reply must not be empty, and the Conn owns it
 // until the next Read.
 func (c *Conn) QueueReply(i int, reply []byte) {
-	c.replies[c.replyCount], c.replyTo[c.replyCount] = reply, i
+	c.replies[c.replyCount], c.queryIndexOfReply[c.replyCount] = reply, i
 	c.replyCount++
 }
 
@@ -162,12 +162,12 @@ func (c *Conn) Flush() error {
 
 // sendBatch calls sendmmsg once the socket has room, and returns how many messages were sent.
 func (c *Conn) sendBatch(msgs []mmsghdr) (sent int, err error) {
-	c.sending = msgs
-	if err := c.raw.Write(c.sendmmsg); err != nil {
+	c.msgsToSend = msgs
+	if err := c.rawConn.Write(c.sendmmsg); err != nil {
 		return 0, err
 	}
 	if c.lastErrno != 0 {
 		return 0, c.lastErrno
 	}
-	return c.lastCount, nil
+	return c.lastMsgCount, nil
 }

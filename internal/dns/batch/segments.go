@@ -11,10 +11,10 @@ import (
 
 // outgoingMessages holds the replies of one batch in the form that sendmmsg needs.
 type outgoingMessages struct {
-	msgs     [MaxMessages]mmsghdr
-	vecs     [MaxMessages]unix.Iovec
-	controls [MaxMessages]segmentControl
-	single   [1]mmsghdr // scratch space for Conn.sendUnsegmented
+	msgs           [MaxMessages]mmsghdr
+	vecs           [MaxMessages]unix.Iovec
+	controls       [MaxMessages]segmentControl
+	unsegmentedMsg [1]mmsghdr // scratch space for Conn.sendUnsegmented
 }
 
 // segmentControl is a UDP_SEGMENT control message. It tells the kernel to split a message into datagrams of one size.
@@ -46,7 +46,7 @@ func (c *Conn) packReplies() []mmsghdr {
 
 		// Add later replies to the same client.
 		for j := i + 1; j < c.replyCount; j++ {
-			if packed[j] || !c.sameClient(c.replyTo[i], c.replyTo[j]) {
+			if packed[j] || !c.sameClient(c.queryIndexOfReply[i], c.queryIndexOfReply[j]) {
 				continue
 			}
 			size := len(c.replies[j])
@@ -69,7 +69,7 @@ func (c *Conn) packReplies() []mmsghdr {
 			break
 		}
 
-		query := &c.inMsgs[c.replyTo[i]].hdr
+		query := &c.inMsgs[c.queryIndexOfReply[i]].hdr
 		out.setMessage(msgCount, out.vecs[first:vecCount], query, segmentSize)
 		msgCount++
 	}
@@ -114,12 +114,12 @@ func (c *Conn) sendUnsegmented(failed *unix.Msghdr) error {
 	}
 
 	for i := range datagrams {
-		hdr := &c.out.single[0].hdr
+		hdr := &c.out.unsegmentedMsg[0].hdr
 		*hdr = unix.Msghdr{Name: failed.Name, Namelen: failed.Namelen, Iov: &datagrams[i]}
 		hdr.SetIovlen(1)
 
 		for {
-			_, err := c.sendBatch(c.out.single[:])
+			_, err := c.sendBatch(c.out.unsegmentedMsg[:])
 			if errors.Is(err, net.ErrClosed) {
 				return err
 			}

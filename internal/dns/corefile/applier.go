@@ -32,13 +32,13 @@ type Applier struct {
 	// with "" if they do not. It may be nil.
 	ReportDifferences func(text string)
 
-	lastSeen            *model.DNSConfig // the newest configuration, even if it is invalid
-	differences         string           // how the active settings differ from CoreDNS's behavior
+	lastSeenConfig      *model.DNSConfig // the newest configuration, even if it is invalid
+	coreDNSDifferences  string           // how the active settings differ from CoreDNS's behavior
 	reportedDifferences string           // the last text passed to ReportDifferences
-	active              atomic.Pointer[model.DNSConfig]
-	everApplied         bool // the server has had valid settings, possibly the defaults or restored ones
-	process             ProcessSettings
-	problem             atomic.Pointer[string]
+	activeConfig        atomic.Pointer[model.DNSConfig]
+	hasHadValidSettings bool // the server has had valid settings, possibly the defaults or restored ones
+	processSettings     ProcessSettings
+	corefileError       atomic.Pointer[string]
 	synced              atomic.Bool // see HasSynced
 	hasValidConfig      atomic.Bool // see HasValidConfig
 }
@@ -51,20 +51,20 @@ func (*Applier) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
 // Publish applies the settings of next, if they have changed. It never fails, because trying again would not help.
 func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
-	if next.DNSSynced && !next.DNS.Equal(a.lastSeen) {
+	if next.DNSSynced && !next.DNS.Equal(a.lastSeenConfig) {
 		a.applyOrReport(next.DNS)
 	}
 
 	// Record that the API server's configuration has arrived. Without a Corefile, the defaults count as valid.
 	if next.DNSSynced {
-		a.everApplied = a.everApplied || a.Problem() == ""
-		a.hasValidConfig.Store(a.everApplied)
+		a.hasHadValidSettings = a.hasHadValidSettings || a.Problem() == ""
+		a.hasValidConfig.Store(a.hasHadValidSettings)
 		a.synced.Store(true)
 	}
 
-	if a.ReportDifferences != nil && a.differences != a.reportedDifferences {
-		a.reportedDifferences = a.differences
-		a.ReportDifferences(a.differences)
+	if a.ReportDifferences != nil && a.coreDNSDifferences != a.reportedDifferences {
+		a.reportedDifferences = a.coreDNSDifferences
+		a.ReportDifferences(a.coreDNSDifferences)
 	}
 	return nil
 }
@@ -78,16 +78,16 @@ func (a *Applier) HasSynced() bool { return a.synced.Load() }
 func (a *Applier) HasValidConfig() bool { return a.hasValidConfig.Load() }
 
 // ActiveConfig returns the active configuration, or nil if there is none. It is safe for concurrent use.
-func (a *Applier) ActiveConfig() *model.DNSConfig { return a.active.Load() }
+func (a *Applier) ActiveConfig() *model.DNSConfig { return a.activeConfig.Load() }
 
 // ProcessSettings returns the process-wide part of the active configuration. It is meant for Publishers that run after
 // the Applier.
-func (a *Applier) ProcessSettings() ProcessSettings { return a.process }
+func (a *Applier) ProcessSettings() ProcessSettings { return a.processSettings }
 
 // applyOrReport applies config. If that fails, it logs the error and stores it for Problem. The previous settings then
 // stay active; if there are none, forwarding is turned off.
 func (a *Applier) applyOrReport(config *model.DNSConfig) {
-	a.lastSeen = config
+	a.lastSeenConfig = config
 	if err := a.apply(config); err != nil {
 		// Find the ConfigMap to name in the message: that of the file with the error, or else that of the Corefile.
 		name := "coredns"
@@ -100,20 +100,20 @@ func (a *Applier) applyOrReport(config *model.DNSConfig) {
 		}
 
 		effect := "the earlier DNS settings stay in force"
-		if !a.everApplied {
+		if !a.hasHadValidSettings {
 			effect = "DNS answers only for the cluster's own names"
 			a.failClosed()
 		}
 
 		text := fmt.Sprintf("ConfigMap kube-system/%s has an error, so %s: %v", name, effect, err)
-		a.problem.Store(&text)
+		a.corefileError.Store(&text)
 		a.Log.Warn("dns: the Corefile has an error, so "+effect, "error", err)
 		return
 	}
 
-	a.everApplied = true
-	a.active.Store(config)
-	a.problem.Store(nil)
+	a.hasHadValidSettings = true
+	a.activeConfig.Store(config)
+	a.corefileError.Store(nil)
 }
 
 // failClosed applies the default settings, but turns forwarding off and admits only the cluster's own clients. The
@@ -130,7 +130,7 @@ func (a *Applier) failClosed() {
 
 // Problem describes the error in the newest Corefile. It returns "" if that Corefile is active.
 func (a *Applier) Problem() string {
-	if p := a.problem.Load(); p != nil {
+	if p := a.corefileError.Load(); p != nil {
 		return *p
 	}
 	return ""
@@ -157,8 +157,8 @@ func (a *Applier) apply(config *model.DNSConfig) error {
 	parsed.Cluster.PodExists = a.PodExists
 	parsed.Cluster.PodsSynced = a.PodsSynced
 	a.Table.SetOptions(parsed.Cluster)
-	a.process = parsed.Process
-	a.differences = summarizeProblems(slices.Concat(parsed.Warnings, parsed.Notes))
+	a.processSettings = parsed.Process
+	a.coreDNSDifferences = summarizeProblems(slices.Concat(parsed.Warnings, parsed.Notes))
 	return nil
 }
 

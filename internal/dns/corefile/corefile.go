@@ -56,10 +56,10 @@ import *.server
 // custom is not, a built-in Corefile imports the custom files.
 func Parse(text string, custom map[string]string, env Environment) (*Config, error) {
 	p := &parser{
-		env:              env,
-		files:            custom,
-		reportedProblems: map[model.DNSProblem]bool{},
-		usesDefault:      text == "" && len(custom) > 0,
+		env:                 env,
+		files:               custom,
+		reportedProblems:    map[model.DNSProblem]bool{},
+		usesDefaultCorefile: text == "" && len(custom) > 0,
 	}
 	p.env.Domain = strings.ToLower(strings.Trim(env.Domain, "."))
 	if env.CoreDNSHasFile == nil {
@@ -67,7 +67,7 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 	}
 
 	p.config.Cluster.Pods = dns.PodsDisabled // CoreDNS's default
-	if p.usesDefault {
+	if p.usesDefaultCorefile {
 		text = defaultCorefile
 		p.config.Cluster.Pods = dns.PodsInsecure
 	}
@@ -104,32 +104,32 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 
 // parser holds the state of one call to Parse.
 type parser struct {
-	env              Environment
-	files            map[string]string // contents of the ConfigMaps' files, by name
-	usesDefault      bool              // there is no Corefile, so defaultCorefile is parsed
-	hasClusterDomain bool              // some kubernetes directive serves the cluster domain
-	config           Config            // the result; config.Server holds the port being parsed
-	workUsed         int               // counted against maxWork
+	env                 Environment
+	files               map[string]string // contents of the ConfigMaps' files, by name
+	usesDefaultCorefile bool              // there is no Corefile, so defaultCorefile is parsed
+	hasClusterDomain    bool              // some kubernetes directive serves the cluster domain
+	config              Config            // the result; config.Server holds the port being parsed
+	totalParseCost      int               // counted against maxParseCost
 
-	serverIndex map[string]int               // index into config.Server.Servers, by zone
-	steps       map[stepKey]directive.Plugin // the plugins in config.Server.Steps
-	blockZones  []string                     // all zones of the current server block
-	zone        string                       // the zone for which the block is being parsed
+	blockIndexByZone map[string]int               // index into config.Server.Servers, by zone
+	steps            map[stepKey]directive.Plugin // the plugins in config.Server.Steps
+	blockZones       []string                     // all zones of the current server block
+	currentZone      string                       // the zone for which the block is being parsed
 
-	seenDirectives   map[string]bool // directives seen so far in the current server block
-	firstKubeOptions *string         // the options of the first kubernetes directive
-	clusterTTL       *int            // the lowest TTL of cluster names so far
-	reportedProblems map[model.DNSProblem]bool
+	seenDirectives         map[string]bool // directives seen so far in the current server block
+	firstKubernetesOptions *string         // the options of the first kubernetes directive
+	clusterTTL             *int            // the lowest TTL of cluster names so far
+	reportedProblems       map[model.DNSProblem]bool
 }
 
 // These limits keep the time to parse any Corefile short.
 const (
-	// maxWork limits the words in all server blocks. A block's words count once for each of its zones.
-	maxWork = 1 << 20
+	// maxParseCost limits the words in all server blocks. A block's words count once for each of its zones.
+	maxParseCost = 1 << 20
 	// maxDirectives limits the total number of zones and directives.
 	maxDirectives = 10_000
-	// minDirectiveWork is the least that one directive, or one zone of a server block, counts against maxWork.
-	minDirectiveWork = maxWork / maxDirectives
+	// minDirectiveCost is the least that one directive, or one zone of a server block, counts against maxParseCost.
+	minDirectiveCost = maxParseCost / maxDirectives
 )
 
 // parseServerBlock parses the directives of a server block once for each of its zones.
@@ -142,21 +142,21 @@ func (p *parser) parseServerBlock(b serverBlock) error {
 	}
 
 	directives := p.lintLines(b.block, "")
-	cost := max(b.parseCost(), len(directives)*minDirectiveWork)
+	cost := max(b.parseCost(), len(directives)*minDirectiveCost)
 	for _, zone := range p.blockZones {
-		p.zone = zone
-		if err := p.chargeWork(b.line, cost); err != nil {
+		p.currentZone = zone
+		if err := p.addParseCost(b.line, cost); err != nil {
 			return err
 		}
 
 		// Start the zone's settings, or add to those of an earlier block for the same zone.
 		p.seenDirectives = map[string]bool{}
-		if _, ok := p.serverIndex[p.zone]; ok {
+		if _, ok := p.blockIndexByZone[p.currentZone]; ok {
 			p.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
-				p.zone)
+				p.currentZone)
 		} else {
-			p.serverIndex[p.zone] = len(p.config.Server.Servers)
-			p.config.Server.Servers = append(p.config.Server.Servers, directive.BlockSettings{Zone: p.zone, Empty: true})
+			p.blockIndexByZone[p.currentZone] = len(p.config.Server.Servers)
+			p.config.Server.Servers = append(p.config.Server.Servers, directive.BlockSettings{Zone: p.currentZone, Empty: true})
 		}
 
 		for _, l := range directives {
@@ -170,25 +170,25 @@ func (p *parser) parseServerBlock(b serverBlock) error {
 	return nil
 }
 
-// chargeWork adds words to the work done so far, and returns an error once the total exceeds maxWork.
-func (p *parser) chargeWork(l *line, words int) error {
-	p.workUsed += words
-	if p.workUsed > maxWork {
+// addParseCost adds words to the work done so far, and returns an error once the total exceeds maxParseCost.
+func (p *parser) addParseCost(l *line, words int) error {
+	p.totalParseCost += words
+	if p.totalParseCost > maxParseCost {
 		return l.errorf("the Corefile is too large: it has more than %d zones and directives or %d words, "+
-			"counted once for each zone of their server block", maxDirectives, maxWork)
+			"counted once for each zone of their server block", maxDirectives, maxParseCost)
 	}
 	return nil
 }
 
 // currentBlock returns the settings of the server block being parsed.
 func (p *parser) currentBlock() *directive.BlockSettings {
-	return &p.config.Server.Servers[p.serverIndex[p.zone]]
+	return &p.config.Server.Servers[p.blockIndexByZone[p.currentZone]]
 }
 
 // directiveZones parses the zone arguments of a directive. They default to the zones of the server block.
 func (p *parser) directiveZones(l *line, words []string) ([]string, error) {
 	if len(words) == 0 {
-		return p.blockZones, p.chargeWork(l, len(p.blockZones))
+		return p.blockZones, p.addParseCost(l, len(p.blockZones))
 	}
 	return l.parseZones(words)
 }

@@ -51,7 +51,7 @@ func (p *parser) recordProblem(problems *[]model.DNSProblem, l *line, problem mo
 	problem.File = l.file
 	problem.Text = l.errorf("%s", problem.Text).Error()
 
-	inDefaultCorefile := p.usesDefault && l.file == caddytree.MainFile
+	inDefaultCorefile := p.usesDefaultCorefile && l.file == caddytree.MainFile
 	if p.reportedProblems[problem] || inDefaultCorefile {
 		return
 	}

@@ -66,7 +66,7 @@ func (p *parser) parseForward(l *line) error {
 			l.words[1], len(zones), zones[0])
 	}
 
-	f := &forwardParser{parser: p, rule: forward.Rule{ServerZone: p.zone, Zone: zones[0], Cache: p.currentCache()}}
+	f := &forwardParser{parser: p, rule: forward.Rule{ServerZone: p.currentZone, Zone: zones[0], Cache: p.currentCache()}}
 	if err := f.parseOptions(l); err != nil {
 		return err
 	}

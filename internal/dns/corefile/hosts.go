@@ -49,7 +49,7 @@ func (p *parser) parseHosts(l *line) error {
 			p.warnMissingHostsFile(l, file)
 			continue
 		}
-		if err := p.chargeWork(l, len(text)/8); err != nil { // count 8 bytes as one word
+		if err := p.addParseCost(l, len(text)/8); err != nil { // count 8 bytes as one word
 			return err
 		}
 
@@ -152,16 +152,16 @@ func addHostsEntry(hosts *Hosts, words []string) bool {
 		if hosts.Addrs[name] == nil {
 			hosts.Order = append(hosts.Order, name)
 		}
-		if len(hosts.Addrs[name]) > maxDedupAddrs || !slices.Contains(hosts.Addrs[name], addr) {
+		if len(hosts.Addrs[name]) > maxAddrsToDeduplicate || !slices.Contains(hosts.Addrs[name], addr) {
 			hosts.Addrs[name] = append(hosts.Addrs[name], addr)
 		}
 	}
 	return valid
 }
 
-// maxDedupAddrs is the number of addresses per name above which duplicates are no longer detected. This keeps parsing a
+// maxAddrsToDeduplicate is the number of addresses per name above which duplicates are no longer detected. This keeps parsing a
 // long list fast.
-const maxDedupAddrs = 256
+const maxAddrsToDeduplicate = 256
 
 // Hosts maps names to addresses, like /etc/hosts.
 type Hosts struct {
@@ -181,7 +181,7 @@ type compiledHosts struct {
 	zones                  directive.Zones
 	addrs                  map[string][]netip.Addr
 	wildcards              map[string][]netip.Addr // addresses of the entry *.NAME, by NAME
-	namesByReverse         map[string][]string     // host names, by the reverse name of their address
+	hostsByReverseName     map[string][]string     // host names, by the reverse name of their address
 	ttl                    uint32
 	fallthroughZones       directive.Zones
 	fallthroughUnsupported bool
@@ -207,7 +207,7 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 	compiled = &compiledHosts{
 		addrs:                  map[string][]netip.Addr{},
 		wildcards:              map[string][]netip.Addr{},
-		namesByReverse:         map[string][]string{},
+		hostsByReverseName:     map[string][]string{},
 		ttl:                    uint32(h.TTL),
 		fallthroughUnsupported: h.FallthroughUnsupported,
 	}
@@ -240,7 +240,7 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 		for _, a := range addrs {
 			if !h.NoReverse {
 				reverse := dns.ReverseName(a)
-				compiled.namesByReverse[reverse] = append(compiled.namesByReverse[reverse], mdns.Fqdn(strings.ToLower(name)))
+				compiled.hostsByReverseName[reverse] = append(compiled.hostsByReverseName[reverse], mdns.Fqdn(strings.ToLower(name)))
 			}
 		}
 	}
@@ -268,7 +268,7 @@ func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Actio
 
 		exact := h.addrs[string(wire)]
 		wildcard := h.wildcards[string(parentName(wire))]
-		names := h.namesByReverse[string(wire)]
+		names := h.hostsByReverseName[string(wire)]
 
 		// With fallthrough_unsupported, a listed name counts as unlisted for types other than A and AAAA.
 		typeFallsThrough := h.fallthroughUnsupported && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA &&

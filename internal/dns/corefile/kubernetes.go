@@ -210,27 +210,27 @@ func (p *parser) servesClusterDomain(b serverBlock) bool {
 	})
 }
 
-// sharedOptions are the kubernetes options that decide which names exist. They apply to all server blocks.
-var sharedOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "namespaces", "ignore"}
+// globalKubernetesOptions are the kubernetes options that decide which names exist. They apply to all server blocks.
+var globalKubernetesOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "namespaces", "ignore"}
 
-// warnIfOptionsDiffer warns if the sharedOptions of a kubernetes directive differ from those of the first one. All
+// warnIfOptionsDiffer warns if the globalKubernetesOptions of a kubernetes directive differ from those of the first one. All
 // server blocks share one name table, so minato cannot keep the options apart.
 func (p *parser) warnIfOptionsDiffer(l *line) {
 	var options []string
 	for _, s := range l.block {
-		if slices.Contains(sharedOptions, s.words[0]) {
+		if slices.Contains(globalKubernetesOptions, s.words[0]) {
 			options = append(options, strings.Join(s.words, " "))
 		}
 	}
 
 	slices.Sort(options)
 	text := strings.Join(options, "; ")
-	if p.firstKubeOptions == nil {
-		p.firstKubeOptions = &text
-	} else if text != *p.firstKubeOptions {
+	if p.firstKubernetesOptions == nil {
+		p.firstKubernetesOptions = &text
+	} else if text != *p.firstKubernetesOptions {
 		p.warnProblem(l, model.DNSProblem{
 			Text:   "an earlier kubernetes has other options: minato combines them, and uses them in all server blocks",
-			Advice: "give both the same options; that one has {" + *p.firstKubeOptions + "}, and this one {" + text + "}",
+			Advice: "give both the same options; that one has {" + *p.firstKubernetesOptions + "}, and this one {" + text + "}",
 		})
 	}
 }
@@ -282,15 +282,15 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 	p.config.Cluster.TTL = cmp.Or(lowest, -1) // a TTL of 0 is stored as -1, because 0 selects the default
 }
 
-// completeServers adds the implicit settings of a port after its server blocks are parsed. It adds an empty root block
+// addImplicitSettings adds the implicit settings of a port after its server blocks are parsed. It adds an empty root block
 // if there is none.
 //
 // As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no such directive serves the
 // cluster domain, the blocks on the clients' port get an implicit one. Blocks for a subdomain of the cluster domain do
 // not.
-func (p *parser) completeServers(blocks []serverBlock, isClientPort bool) {
+func (p *parser) addImplicitSettings(blocks []serverBlock, isClientPort bool) {
 	servers := &p.config.Server.Servers
-	if _, ok := p.serverIndex["."]; !ok {
+	if _, ok := p.blockIndexByZone["."]; !ok {
 		*servers = append(*servers, directive.BlockSettings{Zone: ".", Empty: true})
 	}
 	if p.hasClusterDomain || !isClientPort {
@@ -301,7 +301,7 @@ func (p *parser) completeServers(blocks []serverBlock, isClientPort bool) {
 		"but CoreDNS does not", p.env.Domain)
 	for _, s := range *servers {
 		if s.Zone == p.env.Domain || !isInZone(s.Zone, p.env.Domain) {
-			p.zone = s.Zone // selects the block that currentClusterZones works on
+			p.currentZone = s.Zone // selects the block that currentClusterZones works on
 			block := p.currentClusterZones()
 			block.Zones = append(block.Zones, p.env.Domain, "in-addr.arpa", "ip6.arpa")
 		}

@@ -105,11 +105,11 @@ type stepKey struct{ zone, plugin string }
 
 // findOrAddPlugin returns the settings of the named plugin in the current server block. If the block's chain does not
 // have the plugin yet, it is added, with empty as its settings.
-func findOrAddPlugin[T directive.Plugin](p *parser, name string, empty T) T {
-	key := stepKey{zone: p.zone, plugin: name}
+func findOrAddPlugin[T directive.Plugin](p *parser, name string, initial T) T {
+	key := stepKey{zone: p.currentZone, plugin: name}
 	if p.steps[key] == nil {
-		p.steps[key] = empty
-		p.config.Server.Steps = append(p.config.Server.Steps, directive.Step{ServerZone: p.zone, Name: name, Plugin: empty})
+		p.steps[key] = initial
+		p.config.Server.Steps = append(p.config.Server.Steps, directive.Step{ServerZone: p.currentZone, Name: name, Plugin: initial})
 	}
 	return p.steps[key].(T)
 }

@@ -54,7 +54,7 @@ func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := p.chargeWork(b, len(zones)*minDirectiveWork); err != nil {
+		if err := p.addParseCost(b, len(zones)*minDirectiveCost); err != nil {
 			return nil, err
 		}
 
@@ -117,7 +117,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 
 		// The parser collects the settings of one port at a time, so start afresh.
 		p.config.Server = directive.Settings{}
-		p.serverIndex = map[string]int{}
+		p.blockIndexByZone = map[string]int{}
 		p.steps = map[stepKey]directive.Plugin{}
 		for _, b := range byPort[port] {
 			if err := p.parseServerBlock(b); err != nil {
@@ -125,7 +125,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 			}
 		}
 
-		p.completeServers(byPort[port], port == clientPort)
+		p.addImplicitSettings(byPort[port], port == clientPort)
 		sortSteps(p.config.Server.Steps)
 		for _, to := range p.resolveLocalUpstreams(byPort, port) {
 			forwardedTo[to] = true

@@ -18,11 +18,11 @@ type ProcessSettings struct {
 const MaxLameduck = 30 * time.Second
 
 var (
-	healthPlugin = plugin{name: "health", parse: httpDirectiveParser(":8080"), doc: probesDoc}
-	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), onRepeat: repeatMerged, doc: probesDoc}
+	healthPlugin = plugin{name: "health", parse: httpDirectiveParser(":8080"), doc: healthAndReadyDoc}
+	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), onRepeat: repeatMerged, doc: healthAndReadyDoc}
 )
 
-const probesDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
+const healthAndReadyDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
 	"their addresses"
 
 var prometheusPlugin = plugin{

@@ -8,7 +8,7 @@ import (
 // Reset forces the next Publish to apply its settings even if they are unchanged. It is called after a panic.
 func (a *Applier) Reset() {
 	// differs from any real configuration, which has no empty key
-	a.lastSeen = &model.DNSConfig{Custom: map[string]string{"": ""}}
+	a.lastSeenConfig = &model.DNSConfig{Custom: map[string]string{"": ""}}
 }
 
 // Restore applies the settings that were active in the previous process. Call it before the first Publish. It recovers
@@ -17,7 +17,7 @@ func (a *Applier) Restore(config *model.DNSConfig) {
 	panicked := guard.Run(func() { a.applyOrReport(config) })
 	if panicked != nil {
 		a.Log.Error("dns: the settings of the last process are not restored", "error", panicked)
-		a.problem.Store(new("the DNS settings of the last process cannot be restored"))
+		a.corefileError.Store(new("the DNS settings of the last process cannot be restored"))
 		a.Reset()
 	}
 }

@@ -111,14 +111,14 @@ func (m *matcher) replaceName(name, to string) (out string, ok bool) {
 type compiledRewrite struct {
 	Rewrite
 	match            matcher
-	to               string
+	replacement      string
 	fromCode, toCode int // record types or response codes, depending on Field
-	answers          []compiledAnswerRewrite
+	answerRewrites   []compiledAnswerRewrite
 }
 
 type compiledAnswerRewrite struct {
 	matcher
-	to             string
+	replacement    string
 	rewritesTarget bool
 }
 
@@ -132,7 +132,7 @@ func (rules Rewrites) Compile() (directive.Handler, error) {
 }
 
 func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
-	compiled = &compiledRewrite{Rewrite: r, to: strings.ToLower(r.To)}
+	compiled = &compiledRewrite{Rewrite: r, replacement: strings.ToLower(r.To)}
 	if compiled.match, err = r.Match.compile(); err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
 	case RewriteName:
 		// The replacement needs a final dot only if it ends the name.
 		if r.Match.Kind != MatchPrefix && r.Match.Kind != MatchSubstring {
-			compiled.to = mdns.Fqdn(compiled.to)
+			compiled.replacement = mdns.Fqdn(compiled.replacement)
 		}
 	case RewriteType:
 		from, ok := mdns.StringToType[strings.ToUpper(r.From)]
@@ -164,9 +164,9 @@ func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
 		if err != nil {
 			return nil, err
 		}
-		compiled.answers = append(compiled.answers, compiledAnswerRewrite{
+		compiled.answerRewrites = append(compiled.answerRewrites, compiledAnswerRewrite{
 			matcher:        m,
-			to:             strings.ToLower(a.To),
+			replacement:    strings.ToLower(a.To),
 			rewritesTarget: a.RewritesTarget,
 		})
 	}
@@ -214,7 +214,7 @@ func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 		return matches
 	}
 
-	to, ok := r.match.replaceName(q.Name, r.to)
+	to, ok := r.match.replaceName(q.Name, r.replacement)
 	if ok && r.Field == RewriteName {
 		q.Name = to
 	}
@@ -257,7 +257,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 
 	// Apply the "answer" clauses. Each changes either the record's name or its target, which may be nil.
 	target := recordTarget(rr)
-	for _, a := range slices.Backward(r.answers) {
+	for _, a := range slices.Backward(r.answerRewrites) {
 		name := &h.Name
 		if a.rewritesTarget {
 			name = target
@@ -265,7 +265,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 		if name == nil {
 			continue
 		}
-		if to, ok := a.replaceName(strings.ToLower(*name), a.to); ok {
+		if to, ok := a.replaceName(strings.ToLower(*name), a.replacement); ok {
 			*name = mdns.Fqdn(to)
 		}
 	}
@@ -284,7 +284,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 func (r *appliedRewrite) restoreName(name *string) {
 	before, after := r.oldName, r.newName
 	if r.match.kind == MatchSuffix {
-		before, after = r.match.text, r.to
+		before, after = r.match.text, r.replacement
 	}
 
 	prefix, ok := strings.CutSuffix(strings.ToLower(*name), after)

@@ -18,7 +18,7 @@ type BlockSettings struct {
 // A block that is not listed in Settings.Servers gets these defaults. It answers for all of the cluster's zones,
 // because no Corefile restricts them.
 var (
-	implicitSettings     = BlockSettings{Empty: true}
+	defaultBlockSettings = BlockSettings{Empty: true}
 	defaultClusterLookup ClusterLookup
 )
 

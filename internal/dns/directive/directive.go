@@ -49,13 +49,13 @@ func (s Settings) Validate() error {
 // Blocks is the compiled form of Settings. It is immutable.
 type Blocks struct {
 	Settings
-	blocks              []*Block // sorted by zone, longest first; the last block has the root zone
-	onlyKubernetesSteps bool     // no Step has a directive other than kubernetes
+	blocks                 []*Block // sorted by zone, longest first; the last block has the root zone
+	hasOnlyKubernetesSteps bool     // no Step has a directive other than kubernetes
 }
 
 // Compile validates the settings and builds the plugin chain of each server block.
 func (s Settings) Compile() (*Blocks, error) {
-	compiled := &Blocks{Settings: s, onlyKubernetesSteps: true}
+	compiled := &Blocks{Settings: s, hasOnlyKubernetesSteps: true}
 	var errs []error
 
 	// blockFor returns the block of a zone. It creates a missing block with the implicit settings.
@@ -66,7 +66,7 @@ func (s Settings) Compile() (*Blocks, error) {
 			errs = append(errs, fmt.Errorf("server block %q: not a domain name", serverZone))
 		}
 		if blocksByZone[zone] == nil {
-			blocksByZone[zone] = &Block{zone: zone, settings: &implicitSettings}
+			blocksByZone[zone] = &Block{zone: zone, settings: &defaultBlockSettings}
 			compiled.blocks = append(compiled.blocks, blocksByZone[zone])
 		}
 		return blocksByZone[zone]
@@ -87,7 +87,7 @@ func (s Settings) Compile() (*Blocks, error) {
 		block.Chain = append(block.Chain, CompiledStep{Name: step.Name, Handle: handler})
 		errs = append(errs, err)
 		if step.Name != "kubernetes" {
-			compiled.onlyKubernetesSteps = false
+			compiled.hasOnlyKubernetesSteps = false
 		}
 	}
 
@@ -99,7 +99,7 @@ func (s Settings) Compile() (*Blocks, error) {
 	// End every chain with the built-in steps: the name of the user's machine, and then forward. A block that is not from
 	// a Corefile also needs the lookup of cluster names.
 	for _, block := range compiled.blocks {
-		if block.settings == &implicitSettings {
+		if block.settings == &defaultBlockSettings {
 			block.Chain = append(block.Chain, CompiledStep{Handle: func(*Query) Action { return &defaultClusterLookup }})
 		}
 		block.Chain = append(block.Chain,
@@ -115,7 +115,7 @@ func (s Settings) Compile() (*Blocks, error) {
 
 // OnlyForwards reports whether forward is the only plugin that can handle name, a wire name outside the cluster.
 func (c *Blocks) OnlyForwards(name []byte) bool {
-	return c.onlyKubernetesSteps && !c.isHostDNSName(name)
+	return c.hasOnlyKubernetesSteps && !c.isHostDNSName(name)
 }
 
 // Match returns the server block with the longest zone that contains a wire name.

@@ -20,15 +20,15 @@ type Answer struct {
 	Answers, Authority, Extra uint16 // number of records in each section
 	ExceededLimit             string // describes the limit that rejected the query, if any
 
-	wire          []byte // the whole message
-	recordsOffset int    // offset of the first record in wire
-	ttlOffsets    []int  // offset of each record's TTL in wire
-	receivedAt    time.Time
-	cacheTTL      time.Duration // how long the answer may be cached
-	keepTTL       bool          // the TTLs do not count down
-	positive      bool          // the answer has records of the queried type
-	stale         bool          // the answer has expired
-	staleTTL      uint32        // TTL of all records in a stale answer
+	wire           []byte // the whole message
+	recordsOffset  int    // offset of the first record in wire
+	ttlOffsets     []int  // offset of each record's TTL in wire
+	receivedAt     time.Time
+	cacheTTL       time.Duration // how long the answer may be cached
+	keepTTL        bool          // the TTLs do not count down
+	hasQueriedType bool          // the answer has records of the queried type
+	isStale        bool          // the answer has expired
+	staleTTL       uint32        // TTL of all records in a stale answer
 }
 
 // newFailureAnswer returns the SERVFAIL answer that is used when no upstream responds.
@@ -77,7 +77,7 @@ func newAnswer(msg *mdns.Msg, cfg *CacheConfig) (*Answer, error) {
 		receivedAt:        time.Now(),
 		cacheTTL:          cacheTTL,
 		keepTTL:           cfg.KeepTTL,
-		positive:          msg.Rcode == mdns.RcodeSuccess && hasQueriedType(msg),
+		hasQueriedType:    msg.Rcode == mdns.RcodeSuccess && hasQueriedType(msg),
 	}
 
 	// Remember where the TTLs are, so that AppendRecords can count them down without parsing.
@@ -121,7 +121,7 @@ func (a *Answer) AppendRecords(msg []byte) []byte {
 		field := msg[shift+offset:]
 		ttl := binary.BigEndian.Uint32(field)
 		ttl -= min(age, ttl)
-		if a.stale {
+		if a.isStale {
 			ttl = a.staleTTL
 		}
 		binary.BigEndian.PutUint32(field, ttl)

@@ -45,7 +45,7 @@ func FuzzUpstreamAnswers(f *testing.F) {
 			} else if err != nil {
 				return
 			}
-			a.stale, a.staleTTL = true, 7
+			a.isStale, a.staleTTL = true, 7
 			if got := a.AppendRecords(slices.Clone(a.wire[:a.recordsOffset])); !slices.Equal(got, want) {
 				t.Errorf("got  %x\nwant %x", got, want)
 			}

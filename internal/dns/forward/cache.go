@@ -20,8 +20,8 @@ type cache struct {
 	mu          sync.Mutex
 	items       map[cacheKey]*list.Element // the elements of lru
 	lru         list.List                  // holds *cacheItem values, most recently used first
-	bytes       int
-	countByKind [len(answerKinds)]int // number of answers, indexed by Answer.kindIndex
+	totalBytes  int
+	countByKind [len(cacheMetricTypes)]int // number of answers, indexed by Answer.metricTypeIndex
 }
 
 // cacheKey identifies a query to one Pool. Pools do not share answers, because their upstreams and settings differ.
@@ -39,8 +39,8 @@ type cacheItem struct {
 	lastHitAt  time.Time
 	prefetched bool // a prefetch was already triggered
 
-	staleCopy *Answer   // copy of answer that is marked as stale; created on first use
-	recheckAt time.Time // after a failed refresh, the earliest time to query the upstreams again
+	staleCopy     *Answer   // copy of answer that is marked as stale; created on first use
+	nextRefreshAt time.Time // after a failed refresh, the earliest time to query the upstreams again
 }
 
 func (i *cacheItem) sizeInBytes() int {
@@ -62,7 +62,7 @@ func (i *cacheItem) staleAnswer(now time.Time) *Answer {
 
 	if i.staleCopy == nil {
 		stale := *i.answer
-		stale.stale = true
+		stale.isStale = true
 		stale.staleTTL = uint32(cfg.ServeStale.TTL / time.Second)
 		if cfg.KeepTTL && cfg.ServeStale.TTL == 0 {
 			stale.staleTTL = uint32(stale.cacheTTL / time.Second) // keepttl applies to stale answers too
@@ -90,7 +90,7 @@ func (c *cache) get(key cacheKey, now time.Time) (answer *Answer, refresh bool) 
 	if remaining <= 0 {
 		// The answer has expired. In verify mode the upstreams are asked first, unless a refresh has just failed. Otherwise
 		// the answer is served stale, if it is not too old.
-		recheckDue := !now.Before(item.recheckAt)
+		recheckDue := !now.Before(item.nextRefreshAt)
 		if cfg.ServeStale.Verify && recheckDue {
 			return nil, false
 		}
@@ -139,14 +139,14 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 		oldIsFresh := old.remainingTTL(now) > 0
 		serveStale := &key.pool.cacheConfig.ServeStale
 		failed := !answer.isConclusive() || answer.Truncated
-		losesRecords := serveStale.PreferPositive && old.answer.positive && !answer.positive
+		losesRecords := serveStale.PreferPositive && old.answer.hasQueriedType && !answer.hasQueriedType
 
 		// Keep the old answer if the new one is worse. If the old one has expired, pause before the next refresh.
 		if stale := old.staleAnswer(now); stale != nil && (failed || losesRecords) {
 			if oldIsFresh {
 				return old.answer
 			}
-			old.recheckAt = now.Add(serveStale.RecheckInterval)
+			old.nextRefreshAt = now.Add(serveStale.RecheckInterval)
 			return stale
 		}
 
@@ -168,10 +168,10 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 		c.items = map[cacheKey]*list.Element{}
 	}
 	c.items[key] = c.lru.PushFront(item)
-	c.bytes += item.sizeInBytes()
-	c.countByKind[answer.kindIndex()]++
+	c.totalBytes += item.sizeInBytes()
+	c.countByKind[answer.metricTypeIndex()]++
 
-	for c.bytes > maxCacheBytes && c.lru.Len() > 1 {
+	for c.totalBytes > maxCacheBytes && c.lru.Len() > 1 {
 		c.removeLocked(c.lru.Back())
 	}
 	return answer
@@ -181,11 +181,11 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 func (c *cache) removeLocked(elem *list.Element) {
 	item := c.lru.Remove(elem).(*cacheItem)
 	delete(c.items, item.key)
-	c.bytes -= item.sizeInBytes()
-	c.countByKind[item.answer.kindIndex()]--
+	c.totalBytes -= item.sizeInBytes()
+	c.countByKind[item.answer.metricTypeIndex()]--
 }
 
-// countOfKind returns the number of cached answers of one kind. kind is an index into answerKinds.
+// countOfKind returns the number of cached answers of one kind. kind is an index into cacheMetricTypes.
 func (c *cache) countOfKind(kind int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,7 +196,7 @@ func (c *cache) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.items = nil
-	c.bytes = 0
-	c.countByKind = [len(answerKinds)]int{}
+	c.totalBytes = 0
+	c.countByKind = [len(cacheMetricTypes)]int{}
 	c.lru.Init()
 }

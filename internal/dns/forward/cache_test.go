@@ -22,7 +22,7 @@ func TestTheCacheCountsTheAnswersThatItHas(t *testing.T) {
 		t.Helper()
 		var want [2]int
 		for _, e := range c.items {
-			want[e.Value.(*cacheItem).answer.kindIndex()]++
+			want[e.Value.(*cacheItem).answer.metricTypeIndex()]++
 		}
 		if got := [2]int{c.countOfKind(0), c.countOfKind(1)}; got != want {
 			t.Errorf("counted %v, want %v", got, want)

@@ -63,7 +63,7 @@ var defaultCacheConfig = CacheConfig{
 
 const (
 	maxDefaultLifetime = 30 * time.Second // matches the `cache 30` of a typical Corefile
-	unknownTTL         = 5 * time.Second  // used when the records of a message give no TTL, as in CoreDNS
+	fallbackTTL        = 5 * time.Second  // used when the records of a message give no TTL, as in CoreDNS
 
 	maxCNAMEChain = 32 // limits how many CNAMEs in an answer are followed, because they may form a loop
 )
@@ -101,11 +101,11 @@ func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
 		limits = c.Denial
 		cacheable = hasSOA // RFC 2308, 5
 	case success && empty && hasType(msg.Ns, dns.TypeNS): // a delegation
-		ttl = unknownTTL
+		ttl = fallbackTTL
 	case success: // neither records of the queried type nor an SOA
 		cacheable = empty // dangling CNAMEs are not cached
 	default: // another error, or NXDOMAIN with answer records
-		ttl = unknownTTL
+		ttl = fallbackTTL
 		cacheable = false
 	}
 
@@ -120,9 +120,9 @@ func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
 	return ttl
 }
 
-// lowestTTL returns the lowest TTL among the records, or unknownTTL if there are no records.
+// lowestTTL returns the lowest TTL among the records, or fallbackTTL if there are no records.
 func lowestTTL(records []dns.RR) time.Duration {
-	lowest := unknownTTL
+	lowest := fallbackTTL
 	for i, rr := range records {
 		ttl := time.Duration(rr.Header().Ttl) * time.Second
 		if i == 0 || ttl < lowest {

@@ -21,9 +21,9 @@ const (
 // connPool holds the idle TCP or TLS connections to one upstream. They are expensive to open, so they are reused for
 // later queries. It is safe for concurrent use.
 type connPool struct {
-	connect   func(ctx context.Context, network string) (net.Conn, error)
-	tlsConfig *tls.Config // nil for plain TCP
-	reuse     ConnReuse
+	connect     func(ctx context.Context, network string) (net.Conn, error)
+	tlsConfig   *tls.Config // nil for plain TCP
+	reuseLimits ConnReuse
 
 	mu     sync.Mutex
 	idle   []*pooledConn // most recently used last
@@ -114,8 +114,8 @@ func (p *connPool) putIdle(conn *pooledConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	reuseDisabled := p.reuse.IdleTimeout < 0
-	full := len(p.idle) >= cmp.Or(p.reuse.MaxIdle, defaultMaxIdle)
+	reuseDisabled := p.reuseLimits.IdleTimeout < 0
+	full := len(p.idle) >= cmp.Or(p.reuseLimits.MaxIdle, defaultMaxIdle)
 	if p.closed || reuseDisabled || full {
 		conn.Close()
 		return
@@ -144,10 +144,10 @@ func (p *connPool) closeExpired() {
 }
 
 func (p *connPool) isExpired(conn *pooledConn) bool {
-	if time.Since(conn.lastUsedAt) >= cmp.Or(p.reuse.IdleTimeout, defaultIdleTimeout) {
+	if time.Since(conn.lastUsedAt) >= cmp.Or(p.reuseLimits.IdleTimeout, defaultIdleTimeout) {
 		return true
 	}
-	return p.reuse.MaxAge > 0 && time.Since(conn.openedAt) >= p.reuse.MaxAge
+	return p.reuseLimits.MaxAge > 0 && time.Since(conn.openedAt) >= p.reuseLimits.MaxAge
 }
 
 // close closes all idle connections. Connections that are in use are closed when they are returned.

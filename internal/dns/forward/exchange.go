@@ -38,8 +38,8 @@ var errMalformed = errors.New("malformed message")
 type request struct {
 	Query
 	overTCP     bool // the client used TCP
-	edns        bool // send an OPT record
-	ad          bool // the client set the AD bit
+	useEDNS     bool // send an OPT record
+	clientSetAD bool // the client set the AD bit
 	isRetry     bool // an earlier attempt got no answer, so idle connections may be dead
 	noRecursion bool
 }
@@ -56,8 +56,8 @@ func (q request) buildMessage() *dns.Msg {
 	msg := new(dns.Msg).SetQuestion(q.fqdn(), q.Type)
 	msg.CheckingDisabled = q.CheckingDisabled
 	msg.RecursionDesired = !q.noRecursion
-	msg.AuthenticatedData = q.ad || !q.isRetry
-	if q.DNSSEC || q.edns {
+	msg.AuthenticatedData = q.clientSetAD || !q.isRetry
+	if q.DNSSEC || q.useEDNS {
 		msg.SetEdns0(ednsUDPSize, q.DNSSEC)
 	}
 	return msg
@@ -68,7 +68,7 @@ func (q request) buildMessage() *dns.Msg {
 // for a reply.
 func (u *upstream) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	if q.isRetry {
-		q.edns = false
+		q.useEDNS = false
 	}
 
 	preferTCP := q.overTCP && !u.preferUDP && !q.isRetry
@@ -89,8 +89,8 @@ type transport func(ctx context.Context, q request, timeout time.Duration) (*dns
 // not repeated, because their DO bit needs EDNS.
 func (q request) sendWithEDNSFallback(ctx context.Context, send transport, timeout time.Duration) (*dns.Msg, error) {
 	reply, err := send(ctx, q, timeout)
-	if err == nil && q.edns && !q.DNSSEC && rejectsEDNS(reply) {
-		q.edns = false
+	if err == nil && q.useEDNS && !q.DNSSEC && rejectsEDNS(reply) {
+		q.useEDNS = false
 		return send(ctx, q, timeout)
 	}
 	return reply, err
@@ -117,8 +117,8 @@ func (u *upstream) queryUDPThenTCP(ctx context.Context, q request, timeout time.
 	}
 
 	// The answer may fit into the larger UDP packet that EDNS allows.
-	if !q.edns {
-		q.edns = true
+	if !q.useEDNS {
+		q.useEDNS = true
 		larger, err := u.queryUDP(ctx, q, truncationRetryTimeout)
 		if err == nil && isBetterThanTruncated(larger, reply) {
 			return larger, nil

@@ -69,11 +69,11 @@ type Config struct {
 // Forwarder sends queries to upstreams. It merges identical concurrent queries into one lookup, which saves work and
 // prevents birthday attacks (CVE-2023-30464). Create it with New. It is safe for concurrent use.
 type Forwarder struct {
-	cfg     Config
-	dial    func(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error)
-	cache   cache
-	probes  sync.Map // wire name of a running loop probe -> *atomic.Bool, set when the probe arrives here
-	metrics *metrics
+	cfg               Config
+	dial              func(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error)
+	cache             cache
+	runningLoopProbes sync.Map // wire name of a running loop probe -> *atomic.Bool, set when the probe arrives here
+	metrics           *metrics
 
 	ctx       context.Context // parent context of all lookups and pools
 	cancel    context.CancelFunc
@@ -145,8 +145,8 @@ func (p *Pool) LookupCache(q Query) *Answer {
 		return nil
 	}
 
-	f.metrics.cacheHits[answer.kindIndex()].Inc()
-	if answer.stale {
+	f.metrics.cacheHits[answer.metricTypeIndex()].Inc()
+	if answer.isStale {
 		f.metrics.servedStale.Inc()
 	}
 	if refresh {
@@ -188,7 +188,7 @@ func (p *Pool) joinLookup(q Query, client Client, deliver func(*Answer)) *Answer
 
 	p.usage.addWaiters(client.Addr, 1)
 	if needsLookup {
-		running = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, edns: client.EDNS, ad: client.AD})
+		running = f.startLookupLocked(p, request{Query: q, overTCP: client.TCP, useEDNS: client.EDNS, clientSetAD: client.AD})
 	}
 	running.waiters = append(running.waiters, waiter{client: client.Addr, deliver: deliver})
 	return nil
@@ -220,7 +220,7 @@ func (f *Forwarder) startPrefetch(p *Pool, q Query) {
 	}
 
 	f.metrics.prefetches.Inc()
-	f.startLookupLocked(p, request{Query: q, edns: true, ad: true})
+	f.startLookupLocked(p, request{Query: q, useEDNS: true, clientSetAD: true})
 }
 
 // startLookupLocked registers a lookup and runs it in a new goroutine. The caller must hold f.mu.
@@ -248,7 +248,7 @@ func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
 		defer timer.Stop()
 	}
 
-	answer := p.resolveWithNext(f.ctx, q)
+	answer := p.resolveAcrossRules(f.ctx, q)
 	switch {
 	case answer == nil:
 		answer = newFailureAnswer(q.Query, p.cacheConfig)
@@ -275,7 +275,7 @@ func (f *Forwarder) deliverToWaiters(l *lookup, p *Pool, a *Answer) {
 	}
 	f.mu.Unlock()
 
-	if a.stale {
+	if a.isStale {
 		f.metrics.servedStale.Add(float64(len(waiters)))
 	}
 	for _, w := range waiters {

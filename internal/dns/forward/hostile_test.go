@@ -123,8 +123,8 @@ func TestTheCacheIsBoundedInBytesAndForgetsWhatIsNotUsed(t *testing.T) {
 			t.Fatalf("forgotten after %d others, though it was always used", i)
 		}
 	}
-	if c.bytes > maxCacheBytes || c.bytes < maxCacheBytes/2 {
-		t.Errorf("%d bytes are kept, want at most %d and not much less", c.bytes, maxCacheBytes)
+	if c.totalBytes > maxCacheBytes || c.totalBytes < maxCacheBytes/2 {
+		t.Errorf("%d bytes are kept, want at most %d and not much less", c.totalBytes, maxCacheBytes)
 	}
 }
 

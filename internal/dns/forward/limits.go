@@ -13,10 +13,10 @@ const (
 	defaultMaxLookups = 1000   // distinct queries in flight, unless Rule.MaxConcurrent is set
 	maxWaiters        = 10_000 // client queries that are waiting for a lookup
 
-	// Any client may fill a limit up to burstPercent. The remainder is reserved for clients that use less than
-	// sharePercent of the limit.
-	burstPercent = 70
-	sharePercent = 5
+	// Any client may fill a limit up to congestedPercent. The remainder is reserved for clients that use less than
+	// clientSharePercent of the limit.
+	congestedPercent   = 70
+	clientSharePercent = 5
 )
 
 // poolUsage counts the work that a Pool has in flight. Forwarder.mu guards it.
@@ -61,10 +61,10 @@ func (p *Pool) checkLimitsLocked(client netip.Addr, needsLookup bool) *Answer {
 // exceedsFairShare reports whether a limit is nearly used up and the client already holds a large part of it. Loopback
 // clients are exempt, because their queries are made on behalf of all clients.
 func (p *Pool) exceedsFairShare(client netip.Addr, used, limit int) bool {
-	if 100*used < burstPercent*limit || client.IsLoopback() {
+	if 100*used < congestedPercent*limit || client.IsLoopback() {
 		return false
 	}
-	return 100*p.usage.waitersByClient[client] >= sharePercent*limit
+	return 100*p.usage.waitersByClient[client] >= clientSharePercent*limit
 }
 
 // rejectLookup returns the answer for a query that exceeds the lookup limit. That is REFUSED if the Corefile sets the
@@ -78,7 +78,7 @@ func (p *Pool) rejectLookup() *Answer {
 
 // rejectQuery counts a rejected query and returns its answer. limit describes the exceeded limit for the log.
 func (p *Pool) rejectQuery(rcode int, limit string) *Answer {
-	p.forwarder.metrics.rejected.Inc()
+	p.forwarder.metrics.rejectedQueries.Inc()
 	return &Answer{Rcode: rcode, ExceededLimit: limit + " in the forward for " + p.rule.String()}
 }
 

@@ -30,13 +30,13 @@ const (
 
 // race is the state of a lookup under the Fastest policy, which may query several upstreams at the same time.
 type race struct {
-	pool     *Pool
-	req      request
-	attempts []*attempt // still running, oldest first
-	results  chan attemptResult
-	wg       sync.WaitGroup
-	unusable []*upstream // upstreams that gave an unusable answer; they are not queried again
-	fallback *Answer     // the best of the unusable answers
+	pool             *Pool
+	req              request
+	attempts         []*attempt // still running, oldest first
+	results          chan attemptResult
+	wg               sync.WaitGroup
+	skippedUpstreams []*upstream // upstreams that gave an unusable answer; they are not queried again
+	fallbackAnswer   *Answer     // the best of the unusable answers
 }
 
 // attempt is a single query to one upstream, on its own socket.
@@ -51,9 +51,9 @@ type attemptResult struct {
 	err     error
 }
 
-// resolveWithNext queries the pool's upstreams. If their answer triggers the Rule's next or next_on_nodata option, it
+// resolveAcrossRules queries the pool's upstreams. If their answer triggers the Rule's next or next_on_nodata option, it
 // continues with the next Rule that applies to the name. It returns nil if there is no answer.
-func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
+func (p *Pool) resolveAcrossRules(ctx context.Context, q request) *Answer {
 	var answer *Answer
 	if p.rule.Policy == Fastest {
 		answer = p.raceUpstreams(ctx, q)
@@ -76,7 +76,7 @@ func (p *Pool) resolveWithNext(ctx context.Context, q request) *Answer {
 		return next.rejectLookup()
 	}
 	defer p.forwarder.releaseLookup(next)
-	return next.resolveWithNext(ctx, q)
+	return next.resolveAcrossRules(ctx, q)
 }
 
 // raceUpstreams sends hedged queries, and returns the first conclusive answer, which may be NXDOMAIN. When an upstream
@@ -93,7 +93,7 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 		r.req.isRetry = round > 0
 		upstreams := p.orderByLatency(time.Now())
 		for i, u := range upstreams {
-			if slices.Contains(r.unusable, u) {
+			if slices.Contains(r.skippedUpstreams, u) {
 				continue
 			}
 
@@ -104,7 +104,7 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 			}
 		}
 
-		allUnusable := len(r.unusable) >= len(upstreams)
+		allUnusable := len(r.skippedUpstreams) >= len(upstreams)
 		if allUnusable && len(r.attempts) == 0 {
 			break
 		}
@@ -116,7 +116,7 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 			return answer
 		}
 	}
-	return r.fallback
+	return r.fallbackAnswer
 }
 
 // hedgeDelay returns how long a race waits for u before it starts the next attempt. isLast is true if u is the last
@@ -153,21 +153,21 @@ func (r *race) awaitAnswer(ctx context.Context, timeout time.Duration) *Answer {
 func (r *race) handleResult(result attemptResult) *Answer {
 	if result.err == nil {
 		if result.answer.isConclusive() && r.req.acceptsAnswer(result.answer) {
-			r.penalizeOvertaken(result.attempt)
+			r.recordLosers(result.attempt)
 			return result.answer
 		}
 		// The upstream replied with an error such as SERVFAIL, or with a truncated answer for a TCP client. Do not ask it
 		// again, but keep its answer as a last resort.
-		r.unusable = append(r.unusable, result.attempt.upstream)
-		r.fallback = withMoreRecords(r.fallback, result.answer)
+		r.skippedUpstreams = append(r.skippedUpstreams, result.attempt.upstream)
+		r.fallbackAnswer = withMoreRecords(r.fallbackAnswer, result.answer)
 	}
 
 	r.attempts = slices.DeleteFunc(r.attempts, func(a *attempt) bool { return a == result.attempt })
 	return nil
 }
 
-// penalizeOvertaken records a lost race for each upstream that was queried before the winner and has not answered.
-func (r *race) penalizeOvertaken(winner *attempt) {
+// recordLosers records a lost race for each upstream that was queried before the winner and has not answered.
+func (r *race) recordLosers(winner *attempt) {
 	winnerIndex := max(slices.Index(r.attempts, winner), 0) // startAttempt may have dropped the winner from the list
 	for _, earlier := range r.attempts[:winnerIndex] {
 		if earlier.upstream != winner.upstream {

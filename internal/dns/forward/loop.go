@@ -28,29 +28,29 @@ func (f *Forwarder) probeForLoop(ctx context.Context, u *upstream, zone string) 
 	}
 
 	var loopedBack atomic.Bool // set by DetectLoop
-	f.probes.Store(name, &loopedBack)
-	defer f.probes.Delete(name)
+	f.runningLoopProbes.Store(name, &loopedBack)
+	defer f.runningLoopProbes.Delete(name)
 
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	_, err := u.query(ctx, request{Query: Query{Name: name, Type: mdns.TypeHINFO}}, noTimeout)
 
-	wasLooping := u.looping.Load()
+	wasLooping := u.loopsBack.Load()
 	switch {
 	case loopedBack.Load() && !wasLooping:
 		f.cfg.Log.Warn("dns: an upstream sends questions back to this server, so it is not used until that ends",
 			"upstream", u.addr)
-		u.looping.Store(true)
+		u.loopsBack.Store(true)
 	case !loopedBack.Load() && wasLooping && err == nil: // without a reply, the probe proves nothing
 		f.cfg.Log.Info("dns: an upstream no longer sends questions back, so it is used again", "upstream", u.addr)
-		u.looping.Store(false)
+		u.loopsBack.Store(false)
 	}
 }
 
 // DetectLoop reports whether a query for a wire name is one of this server's loop probes, sent back by an upstream. The
 // server must call it for every HINFO query.
 func (f *Forwarder) DetectLoop(name []byte) bool {
-	loopedBack, ok := f.probes.Load(string(name))
+	loopedBack, ok := f.runningLoopProbes.Load(string(name))
 	if ok {
 		loopedBack.(*atomic.Bool).Store(true)
 	}

@@ -13,12 +13,12 @@ import (
 type metrics struct {
 	registry *prometheus.Registry
 
-	cacheRequests prometheus.Counter
-	cacheMisses   prometheus.Counter
-	prefetches    prometheus.Counter
-	servedStale   prometheus.Counter
-	rejected      prometheus.Counter
-	cacheHits     [2]prometheus.Counter // indexed by Answer.kindIndex
+	cacheRequests   prometheus.Counter
+	cacheMisses     prometheus.Counter
+	prefetches      prometheus.Counter
+	servedStale     prometheus.Counter
+	rejectedQueries prometheus.Counter
+	cacheHits       [2]prometheus.Counter // indexed by Answer.metricTypeIndex
 
 	upstreamRequests  *prometheus.CounterVec
 	upstreamResponses *prometheus.CounterVec
@@ -27,11 +27,11 @@ type metrics struct {
 	forwardDuration   *prometheus.HistogramVec
 }
 
-// answerKinds lists the values of the "type" label in cache metrics.
-var answerKinds = [2]string{"success", "denial"}
+// cacheMetricTypes lists the values of the "type" label in cache metrics.
+var cacheMetricTypes = [2]string{"success", "denial"}
 
-// kindIndex returns the answer's index in answerKinds: "success" if it has answer records, and "denial" otherwise.
-func (a *Answer) kindIndex() int {
+// metricTypeIndex returns the answer's index in cacheMetricTypes: "success" if it has answer records, and "denial" otherwise.
+func (a *Answer) metricTypeIndex() int {
 	if a.Answers > 0 {
 		return 0
 	}
@@ -63,7 +63,7 @@ func (m *metrics) registerCacheMetrics(server string, c *cache) {
 		Help:        "Questions that the cache answered.",
 		ConstLabels: labels,
 	}, []string{"type"})
-	for i, kind := range answerKinds {
+	for i, kind := range cacheMetricTypes {
 		m.cacheHits[i] = hits.WithLabelValues(kind)
 
 		entries := prometheus.GaugeOpts{
@@ -88,7 +88,7 @@ func (m *metrics) registerUpstreamMetrics() {
 		}, labels)
 	}
 
-	m.rejected = factory.NewCounter(prometheus.CounterOpts{
+	m.rejectedQueries = factory.NewCounter(prometheus.CounterOpts{
 		Name: "coredns_forward_max_concurrent_rejects_total",
 		Help: "Questions for which there was no room.",
 	})

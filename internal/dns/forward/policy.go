@@ -86,7 +86,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 // loop back to this server.
 func (p *Pool) orderByPolicy() []*upstream {
 	upstreams := slices.Clone(*p.upstreams.Load())
-	upstreams = slices.DeleteFunc(upstreams, func(u *upstream) bool { return u.looping.Load() })
+	upstreams = slices.DeleteFunc(upstreams, func(u *upstream) bool { return u.loopsBack.Load() })
 	if len(upstreams) == 0 {
 		return upstreams
 	}

@@ -37,17 +37,17 @@ type Pool struct {
 	resolvConfFailed bool   // the last read failed
 
 	roundRobinCounter atomic.Uint32
-	loopProbes        chan *upstream // upstreams that are waiting to be probed for a loop
+	loopProbeQueue    chan *upstream // upstreams that are waiting to be probed for a loop
 }
 
 // NewPool returns the Pool for a Rule. The Pool keeps its upstreams up to date until it is closed.
 func (f *Forwarder) NewPool(rule Rule) *Pool {
 	p := &Pool{
-		forwarder:   f,
-		rule:        rule,
-		cacheConfig: cmp.Or(rule.Cache, &defaultCacheConfig),
-		usage:       poolUsage{waitersByClient: map[netip.Addr]int{}},
-		loopProbes:  make(chan *upstream, 16),
+		forwarder:      f,
+		rule:           rule,
+		cacheConfig:    cmp.Or(rule.Cache, &defaultCacheConfig),
+		usage:          poolUsage{waitersByClient: map[netip.Addr]int{}},
+		loopProbeQueue: make(chan *upstream, 16),
 	}
 	p.upstreams.Store(new([]*upstream))
 	p.reloadUpstreams()
@@ -158,11 +158,11 @@ func (p *Pool) watchUpstreams(ctx context.Context) {
 			}
 		case <-probeTicker.C: // check whether known loops have ended
 			for _, u := range *p.upstreams.Load() {
-				if u.looping.Load() {
+				if u.loopsBack.Load() {
 					p.forwarder.probeForLoop(ctx, u, p.rule.effectiveZone())
 				}
 			}
-		case u := <-p.loopProbes:
+		case u := <-p.loopProbeQueue:
 			if !p.rule.AllowLoop {
 				p.forwarder.probeForLoop(ctx, u, p.rule.effectiveZone())
 			}
@@ -173,14 +173,14 @@ func (p *Pool) watchUpstreams(ctx context.Context) {
 // scheduleLoopProbe queues an upstream to be probed for a loop. It never blocks.
 func (p *Pool) scheduleLoopProbe(u *upstream) {
 	select {
-	case p.loopProbes <- u:
+	case p.loopProbeQueue <- u:
 	default: // the queue is full
 	}
 }
 
 // HasUsableUpstream reports whether the pool has an upstream that does not loop back to this server.
 func (p *Pool) HasUsableUpstream() bool {
-	return slices.ContainsFunc(*p.upstreams.Load(), func(u *upstream) bool { return !u.looping.Load() })
+	return slices.ContainsFunc(*p.upstreams.Load(), func(u *upstream) bool { return !u.loopsBack.Load() })
 }
 
 // orderByLatency returns the upstreams in the order in which the Fastest policy tries them. Healthy upstreams come
@@ -190,7 +190,7 @@ func (p *Pool) orderByLatency(now time.Time) []*upstream {
 	bestRTT := time.Hour // longer than any real round trip
 	for _, u := range *p.upstreams.Load() {
 		rtt := u.estimatedRTT(now)
-		if rtt > 0 && !u.looping.Load() && !u.isDown(now) {
+		if rtt > 0 && !u.loopsBack.Load() && !u.isDown(now) {
 			bestRTT = min(bestRTT, rtt)
 		}
 	}
@@ -199,7 +199,7 @@ func (p *Pool) orderByLatency(now time.Time) []*upstream {
 	var healthy, slow, down []*upstream
 	for _, u := range *p.upstreams.Load() {
 		switch {
-		case u.looping.Load():
+		case u.loopsBack.Load():
 			continue
 		case u.isDown(now):
 			down = append(down, u)

@@ -24,11 +24,11 @@ type upstream struct {
 	tcpOnly   bool
 	preferUDP bool
 
-	everQueried atomic.Bool  // set by the first query, which also schedules a loop probe
-	looping     atomic.Bool  // the upstream forwards queries back to this server
-	failures    atomic.Int32 // consecutive failed queries
-	lostRaces   atomic.Int32 // consecutive races that an upstream queried later has won
-	downUntil   atomic.Int64 // other upstreams are preferred until this time, in Unix nanoseconds
+	everQueried         atomic.Bool  // set by the first query, which also schedules a loop probe
+	loopsBack           atomic.Bool  // the upstream forwards queries back to this server
+	consecutiveFailures atomic.Int32 // consecutive failed queries
+	lostRaces           atomic.Int32 // consecutive races that an upstream queried later has won
+	downUntil           atomic.Int64 // other upstreams are preferred until this time, in Unix nanoseconds
 
 	healthCheckRunning atomic.Bool
 	failedHealthChecks atomic.Int64 // reset by a successful check
@@ -45,7 +45,7 @@ func (f *Forwarder) newUpstream(addr netip.AddrPort, rule *Rule) *upstream {
 	}
 
 	u.conns.connect = u.connect
-	u.conns.reuse = rule.ConnReuse
+	u.conns.reuseLimits = rule.ConnReuse
 	if useTLS {
 		u.conns.tlsConfig = &tls.Config{
 			ServerName:   cmp.Or(tlsConfig.ServerName, addr.Addr().String()),
@@ -87,13 +87,13 @@ func (u *upstream) estimatedRTT(now time.Time) time.Duration {
 // this failure has just made the upstream count as down.
 func (u *upstream) recordOutcome(err error, now time.Time) (wentDown bool) {
 	if err == nil {
-		u.failures.Store(0)
+		u.consecutiveFailures.Store(0)
 		u.lostRaces.Store(0)
 		u.downUntil.Store(0)
 		return false
 	}
 
-	failures := u.failures.Add(1)
+	failures := u.consecutiveFailures.Add(1)
 	if failures >= maxConsecutiveFailures {
 		u.downUntil.Store(now.Add(downTimeout).UnixNano())
 	}

@@ -15,8 +15,8 @@ func FuzzRestore(f *testing.F) {
 		e.SetNamespace("default", true)
 		e.SetComplete()
 	}))
-	now := content{table: p.table.State(), config: &model.DNSConfig{Corefile: "x"}}
-	b := now.encodeChangesSince(content{})[frameHeaderLen:]
+	now := savedState{table: p.table.State(), config: &model.DNSConfig{Corefile: "x"}}
+	b := now.encodeChangesSince(savedState{})[frameHeaderLen:]
 	f.Add(b, len(now.table.AppendChanges(nil, nil)), []byte("null"), 0)
 	f.Fuzz(func(t *testing.T, first []byte, firstTable int, second []byte, secondTable int) {
 		file := []byte(magic)

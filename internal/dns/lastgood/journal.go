@@ -63,7 +63,7 @@ type journal struct {
 	path            string
 	minRewriteBytes int64       // changes up to this size never cause a rewrite
 	file            *os.File    // nil until this process has written the file
-	info            fs.FileInfo // identifies file, to detect that path was replaced
+	fileInfo        fs.FileInfo // identifies file, to detect that path was replaced
 	firstFrameBytes int64
 	appendedBytes   int64 // total size of all later frames
 }
@@ -75,7 +75,7 @@ func (j *journal) canAppend(frame []byte) bool {
 		return false
 	}
 	info, err := os.Stat(j.path)
-	return err == nil && os.SameFile(info, j.info)
+	return err == nil && os.SameFile(info, j.fileInfo)
 }
 
 // appendFrame appends a frame to the file. After an error, the file may end in an incomplete frame.
@@ -119,7 +119,7 @@ func (j *journal) writeAndRename(tempPath string, frame []byte) (err error) {
 		return err
 	}
 
-	j.info, err = j.file.Stat()
+	j.fileInfo, err = j.file.Stat()
 	if err != nil {
 		return err
 	}

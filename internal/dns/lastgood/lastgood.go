@@ -56,12 +56,12 @@ type Store struct {
 
 	// Only Run uses the remaining fields.
 	journal         journal
-	written         content // the state in the file; zero if the file must be rewritten
+	lastWritten     savedState // the state in the file; zero if the file must be rewritten
 	lastLoggedError string
 }
 
-// content is the state that is saved in the file.
-type content struct {
+// savedState is the state that is saved in the file.
+type savedState struct {
 	table  *dns.State
 	config *model.DNSConfig
 }
@@ -119,25 +119,25 @@ func (s *Store) Run(ctx context.Context) error {
 // writeChanges brings the file up to date, and reports whether there was anything to write. After an error, the next
 // call rewrites the whole file. A repeated error is logged only once.
 func (s *Store) writeChanges() bool {
-	current := content{table: s.cfg.Table.State(), config: s.cfg.Corefile.ActiveConfig()}
+	current := savedState{table: s.cfg.Table.State(), config: s.cfg.Corefile.ActiveConfig()}
 	if current.table == nil || s.cfg.File == "" {
 		return false
 	}
 
-	frame := current.encodeChangesSince(s.written)
+	frame := current.encodeChangesSince(s.lastWritten)
 	if len(frame) == 0 {
-		s.written = current // avoids repeating the same comparison next time
+		s.lastWritten = current // avoids repeating the same comparison next time
 		return false
 	}
 
 	// If the changes cannot be appended, start over with the full state. An empty s.written selects a rewrite below.
-	if s.written.table != nil && !s.journal.canAppend(frame) {
-		s.written = content{}
-		frame = current.encodeChangesSince(s.written)
+	if s.lastWritten.table != nil && !s.journal.canAppend(frame) {
+		s.lastWritten = savedState{}
+		frame = current.encodeChangesSince(s.lastWritten)
 	}
 
 	write := s.journal.appendFrame
-	if s.written.table == nil {
+	if s.lastWritten.table == nil {
 		write = s.journal.rewriteFile
 	}
 	if err := write(frame); err != nil {
@@ -146,17 +146,17 @@ func (s *Store) writeChanges() bool {
 				"error", err)
 		}
 		s.lastLoggedError = err.Error()
-		s.written = content{}
+		s.lastWritten = savedState{}
 		return true
 	}
 
 	s.lastLoggedError = ""
-	s.written = current
+	s.lastWritten = current
 	return true
 }
 
 // encodeChangesSince returns a frame with the changes from old to c, or nil if there are none.
-func (c content) encodeChangesSince(old content) []byte {
+func (c savedState) encodeChangesSince(old savedState) []byte {
 	// Leave room for the header, which is filled in last. The configuration follows the table only if it is new.
 	frame := c.table.AppendChanges(make([]byte, frameHeaderLen), old.table)
 	tableLen := len(frame) - frameHeaderLen

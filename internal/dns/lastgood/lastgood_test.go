@@ -220,7 +220,7 @@ func TestNothingIsWrittenThatIsThereAlready(t *testing.T) {
 		t.Error("the new Corefile was not written")
 	}
 	p.publish(t, "web", "more")
-	if before := p.written.table; p.writeChanges() || p.written.table == before {
+	if before := p.lastWritten.table; p.writeChanges() || p.lastWritten.table == before {
 		t.Error("Services with the same records are written, or compared each time")
 	}
 }

@@ -117,10 +117,10 @@ func (h *history) corefile(r *rapid.T) {
 }
 
 func (h *history) write(r *rapid.T) {
-	before := h.now.journal.info
+	before := h.now.journal.fileInfo
 	names := h.now.table.View().Records()
 	if h.now.writeChanges() {
-		h.frames[h.now.journal.info == before]++
+		h.frames[h.now.journal.fileInfo == before]++
 		h.names, h.config = names, h.now.settings.config
 	} else if h.names != nil && h.now.table.State() != nil && !slices.Equal(h.names, names) {
 		r.Fatalf("%v was not written, but %v before", names, h.names)

@@ -59,8 +59,8 @@ func (s *Sockets) repairAddrs() error {
 
 // redirectRepairer checks the redirects whenever the nftables ruleset has changed.
 type redirectRepairer struct {
-	conn       *nfnl.Conn // opened on first use
-	generation uint32     // ruleset generation at the last successful check
+	conn              *nfnl.Conn // opened on first use
+	checkedGeneration uint32     // ruleset generation at the last successful check
 }
 
 func (r *redirectRepairer) close() {
@@ -84,7 +84,7 @@ func (r *redirectRepairer) repairRedirects(s *Sockets) (err error) {
 	if err != nil {
 		return err
 	}
-	if generation == r.generation {
+	if generation == r.checkedGeneration {
 		return nil
 	}
 
@@ -99,6 +99,6 @@ func (r *redirectRepairer) repairRedirects(s *Sockets) (err error) {
 		}
 	}
 
-	r.generation = generation
+	r.checkedGeneration = generation
 	return nil
 }

@@ -23,7 +23,7 @@ func (r *responder) followCNAME(
 	q := r.query
 	requestHead := bytes.Clone(request[:q.questionEnd])
 	counters := r.counters
-	zone := r.zone
+	zone := r.metricsZone
 
 	// buildReply turns the reply for the target into the client's reply.
 	buildReply := func(targetReply []byte) []byte {
@@ -53,13 +53,13 @@ func (r *responder) followCNAME(
 	// reply is sent later too.
 	deferred := false
 	inner := responder{
-		server:     r.server,
-		counters:   new(socketCounters), // internal queries do not appear in metrics
-		overTCP:    r.overTCP,
-		client:     r.client,
-		receivedAt: r.receivedAt,
-		rotation:   r.rotation,
-		cnameDepth: r.cnameDepth + 1,
+		server:       r.server,
+		counters:     new(socketCounters), // internal queries do not appear in metrics
+		overTCP:      r.overTCP,
+		client:       r.client,
+		receivedAt:   r.receivedAt,
+		addrRotation: r.addrRotation,
+		cnameDepth:   r.cnameDepth + 1,
 		deferReply: func() func([]byte) {
 			send := r.deferObservedReply()
 			deferred = true
@@ -109,7 +109,7 @@ func (r *responder) followExternalName(out, request []byte, answer dns.Answer) [
 	cnames := new(mdns.Msg)
 	binary.BigEndian.PutUint16(out[answerCountOffset:], answer.Answers)
 	if err := cnames.Unpack(out); err != nil {
-		return r.finishAndCount(out, flags, dns.RcodeSuccess, answer.Answers, 0, 0)
+		return r.finishAndCountRcode(out, flags, dns.RcodeSuccess, answer.Answers, 0, 0)
 	}
 
 	complete := func(q *query, out []byte, resolved *mdns.Msg) []byte {

@@ -18,11 +18,11 @@ var (
 		"server", "zone", "view", "rcode", "plugin")
 	requestSeconds = newDesc("dns_request_duration_seconds", "Time from reading a question to writing the reply.",
 		"server", "zone", "view")
-	requestBytes  = newDesc("dns_request_size_bytes", "Size of questions.", "server", "zone", "view", "proto")
-	responseBytes = newDesc("dns_response_size_bytes", "Size of replies.", "server", "zone", "view", "proto")
-	doTotal       = newDesc("dns_do_requests_total", "Questions that ask for DNSSEC.", "server", "zone", "view")
+	requestBytes        = newDesc("dns_request_size_bytes", "Size of questions.", "server", "zone", "view", "proto")
+	responseBytes       = newDesc("dns_response_size_bytes", "Size of replies.", "server", "zone", "view", "proto")
+	dnssecRequestsTotal = newDesc("dns_do_requests_total", "Questions that ask for DNSSEC.", "server", "zone", "view")
 
-	forwardBroken = newDesc("forward_healthcheck_broken_total", "Whether no upstream is usable now.")
+	noUsableUpstream = newDesc("forward_healthcheck_broken_total", "Whether no upstream is usable now.")
 
 	hostsEntries  = newDesc("hosts_entries", "Names in the list of hosts.")
 	pluginEnabled = newDesc("plugin_enabled", "What CoreDNS calls the parts that are in use.",
@@ -96,7 +96,7 @@ func (m *metricSender) sendPluginMetrics(blocks *directive.Blocks) {
 			broken = 1
 		}
 	}
-	m.sendGauge(forwardBroken, broken)
+	m.sendGauge(noUsableUpstream, broken)
 
 	entries := 0
 	hasHosts := false
@@ -126,13 +126,13 @@ func (m *metricSender) sendZoneMetrics(sockets []*socketCounters, zone int, zone
 	for _, socket := range sockets {
 		counters := &socket.zones[zone]
 		for i, qtype := range countedTypes {
-			if n := counters.types[i].Load(); n > 0 {
+			if n := counters.queriesByType[i].Load(); n > 0 {
 				labels := requestLabels{proto: socket.proto, family: socket.family, qtype: typeLabel(qtype)}
 				requests[labels] += n
 			}
 		}
-		for rcode := range counters.rcodes {
-			if n := counters.rcodes[rcode].Load(); n > 0 {
+		for rcode := range counters.repliesByRcode {
+			if n := counters.repliesByRcode[rcode].Load(); n > 0 {
 				responsesByRcode[mdns.RcodeToString[rcode]] += n
 			}
 		}
@@ -150,7 +150,7 @@ func (m *metricSender) sendZoneMetrics(sockets []*socketCounters, zone int, zone
 	for rcode, n := range responsesByRcode {
 		m.sendCounter(responsesTotal, n, m.server, zoneLabel, "", rcode, pluginLabels[zone])
 	}
-	m.sendCounter(doTotal, dnssecQueries, m.server, zoneLabel, "")
+	m.sendCounter(dnssecRequestsTotal, dnssecQueries, m.server, zoneLabel, "")
 	m.sendHistogram(requestSeconds, &duration, m.server, zoneLabel, "")
 	for _, proto := range []string{"udp", "tcp"} {
 		m.sendHistogram(requestBytes, querySizes[proto], m.server, zoneLabel, "", proto)

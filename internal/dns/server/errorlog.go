@@ -14,14 +14,14 @@ const errorLogInterval = 5 * time.Second
 
 // logSampler limits a recurring log message to one line per errorLogInterval. It is safe for concurrent use.
 type logSampler struct {
-	nextLogAt atomic.Int64 // earliest time of the next line, in Unix nanoseconds
-	unlogged  atomic.Int64 // number of events since the last line
+	nextLogAt      atomic.Int64 // earliest time of the next line, in Unix nanoseconds
+	unloggedEvents atomic.Int64 // number of events since the last line
 }
 
 // recordEvent counts an event. If a log line is due, it returns the number of events since the previous line. Otherwise
 // it returns 0.
 func (s *logSampler) recordEvent() int64 {
-	events := s.unlogged.Add(1)
+	events := s.unloggedEvents.Add(1)
 
 	now := time.Now().UnixNano()
 	nextLogAt := s.nextLogAt.Load()
@@ -32,7 +32,7 @@ func (s *logSampler) recordEvent() int64 {
 		return 0 // another goroutine writes the line
 	}
 
-	s.unlogged.Add(-events) // keeps the events that other goroutines have added meanwhile
+	s.unloggedEvents.Add(-events) // keeps the events that other goroutines have added meanwhile
 	return events
 }
 
@@ -41,12 +41,12 @@ func (s *logSampler) recordEvent() int64 {
 func (s *Server) logFailure(q *query, client netip.Addr, answer *forward.Answer) {
 	switch {
 	case answer.ExceededLimit != "":
-		if count := s.rejectionSampler.recordEvent(); count > 0 {
+		if count := s.rejectionLogSampler.recordEvent(); count > 0 {
 			s.log.Warn("dns: a limit has rejected queries",
 				"limit", answer.ExceededLimit, "client", client, "name", q.name.String(), "queries", count)
 		}
 	case answer.Rcode == mdns.RcodeServerFailure && s.settings.Load().LogErrors:
-		if count := s.failureSampler.recordEvent(); count > 0 {
+		if count := s.failureLogSampler.recordEvent(); count > 0 {
 			s.log.Warn("dns: no upstream answered",
 				"name", q.name.String(), "type", mdns.Type(q.qtype).String(), "questions", count)
 		}

@@ -270,7 +270,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var q query
-		if q.parse(b, maxUDPSize) && q.rcode == 0 {
+		if q.parse(b, maxUDPSize) && q.rejectRcode == 0 {
 			m := new(mdns.Msg)
 			if err := m.Unpack(b[:q.questionEnd]); err != nil && m.Question == nil {
 				t.Fatalf("the other refuses the question: %v", err)

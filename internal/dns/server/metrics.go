@@ -31,12 +31,12 @@ type socketCounters struct {
 
 // zoneCounters holds the metrics of one socket for one kind of zone.
 type zoneCounters struct {
-	types         [len(countedTypes)]atomic.Uint64
-	rcodes        [17]atomic.Uint64 // indexed by response code, up to BADVERS
-	dnssecQueries atomic.Uint64
-	querySizes    histogram // in bytes
-	replySizes    histogram // in bytes
-	duration      histogram // in nanoseconds
+	queriesByType  [len(countedTypes)]atomic.Uint64
+	repliesByRcode [17]atomic.Uint64 // indexed by response code, up to BADVERS
+	dnssecQueries  atomic.Uint64
+	querySizes     histogram // in bytes
+	replySizes     histogram // in bytes
+	duration       histogram // in nanoseconds
 }
 
 // countQuery records the type, size and DO bit of a query.
@@ -50,15 +50,15 @@ func (c *socketCounters) countQuery(zone int, q *query) {
 	otherTypes := len(countedTypes) - 1
 	for i, qtype := range countedTypes[:otherTypes] {
 		if qtype == q.qtype {
-			counters.types[i].Add(1)
+			counters.queriesByType[i].Add(1)
 			return
 		}
 	}
-	counters.types[otherTypes].Add(1)
+	counters.queriesByType[otherTypes].Add(1)
 }
 
 func (c *socketCounters) countRcode(zone, rcode int) {
-	c.zones[zone].rcodes[min(rcode, rcodeBadVersion)].Add(1)
+	c.zones[zone].repliesByRcode[min(rcode, rcodeBadVersion)].Add(1)
 }
 
 // observeReply records the size of a reply, and the time since its query was received.
@@ -143,8 +143,8 @@ func (s *Server) RequestCount() uint64 {
 			continue
 		}
 		for zone := range socket.zones {
-			for i := range socket.zones[zone].types {
-				total += socket.zones[zone].types[i].Load()
+			for i := range socket.zones[zone].queriesByType {
+				total += socket.zones[zone].queriesByType[i].Load()
 			}
 		}
 	}

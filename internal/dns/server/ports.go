@@ -34,7 +34,7 @@ var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 // configurePorts starts, reconfigures and stops inner servers to match settings.Ports. It returns the settings with
 // their forwards redirected to those servers.
 func (s *Server) configurePorts(settings directive.Settings) (directive.Settings, error) {
-	servers := &s.inner
+	servers := &s.innerServers
 	servers.mu.Lock()
 	defer servers.mu.Unlock()
 

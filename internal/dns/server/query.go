@@ -63,13 +63,13 @@ type queryFields struct {
 	flags       uint16
 	questionEnd int // offset just past the question section; 0 if the question could not be parsed
 	length      int // size of the whole message
-	rcode       int // response code with which the query must be rejected; 0 if it is valid
+	rejectRcode int // response code with which the query must be rejected; 0 if it is valid
 
-	edns        bool // the query has an OPT record
+	hasEDNS     bool // the query has an OPT record
 	dnssecOK    bool // the DO bit is set
 	maxReplyLen int
 
-	shuffle bool // randomize the order of the addresses in the reply
+	shuffleAddrs bool // randomize the order of the addresses in the reply
 }
 
 // parse reads a message into q. limit is maxTCPSize or maxUDPSize; for UDP, the reply is further limited to the size
@@ -94,12 +94,12 @@ func (q *query) parse(msg []byte, limit int) bool {
 		return false
 	}
 	if q.flags&opcodeMask != 0 { // not a standard query
-		q.rcode = dns.RcodeNotImp
+		q.rejectRcode = dns.RcodeNotImp
 		return true
 	}
 
 	// The query counts as malformed until all of it is parsed.
-	q.rcode = dns.RcodeFormErr
+	q.rejectRcode = dns.RcodeFormErr
 	if binary.BigEndian.Uint16(msg[questionCountOffset:]) != 1 {
 		return true
 	}
@@ -120,7 +120,7 @@ func (q *query) parse(msg []byte, limit int) bool {
 		records += int(binary.BigEndian.Uint16(msg[offset:]))
 	}
 	if ok := q.parseEDNS(msg, q.questionEnd, records); ok {
-		q.rcode = q.unsupportedRcode()
+		q.rejectRcode = q.unsupportedRcode()
 	}
 	return true
 }
@@ -140,19 +140,19 @@ func (q *query) parseEDNS(msg []byte, offset, records int) bool {
 		if binary.BigEndian.Uint16(fields) != typeOPT {
 			continue
 		}
-		if q.edns || !ownerIsRoot {
+		if q.hasEDNS || !ownerIsRoot {
 			return false
 		}
 
 		// An OPT record reuses these fields (RFC 6891, 6.1.2). The class (bytes 2 and 3) is the UDP payload size. The TTL
 		// holds the EDNS version (byte 5) and the DO bit (top bit of byte 6).
-		q.edns = true
+		q.hasEDNS = true
 		if q.maxReplyLen < maxTCPSize { // the query came over UDP
 			payloadSize := int(binary.BigEndian.Uint16(fields[2:]))
 			q.maxReplyLen = min(max(payloadSize, minUDPSize), maxUDPSize)
 		}
 		if version := fields[5]; version != 0 {
-			q.rcode = rcodeBadVersion
+			q.rejectRcode = rcodeBadVersion
 		}
 		q.dnssecOK = fields[6]&0x80 != 0
 	}
@@ -163,8 +163,8 @@ func (q *query) parseEDNS(msg []byte, offset, records int) bool {
 // query is supported.
 func (q *query) unsupportedRcode() int {
 	switch {
-	case q.rcode == rcodeBadVersion:
-		return q.rcode
+	case q.rejectRcode == rcodeBadVersion:
+		return q.rejectRcode
 	case q.class != classIN, q.qtype == typeAXFR, q.qtype == typeIXFR:
 		return dns.RcodeRefused
 	}
@@ -186,17 +186,17 @@ func (q *query) startReply(out, request []byte) []byte {
 // finishReply writes the flags, the response code and the record counts into the header of out. It appends an OPT
 // record if the client sent one.
 func (q *query) finishReply(out []byte, flags uint16, rcode int, answers, authority, extra uint16) []byte {
-	if q.shuffle && answers > 1 {
+	if q.shuffleAddrs && answers > 1 {
 		shuffleAddrs(out, q.questionEnd, int(answers))
 	}
 
-	if q.edns {
+	if q.hasEDNS {
 		out = append(out,
 			0,          // root name
 			0, typeOPT, // type
 			maxUDPSize>>8, maxUDPSize&255, // UDP payload size
 			byte(rcode>>4), 0, // upper bits of the response code, and version
-			doBit(q.dnssecOK), 0, // flags
+			ednsFlagsByte(q.dnssecOK), 0, // flags
 			0, 0, // data length
 		)
 		extra++
@@ -211,8 +211,8 @@ func (q *query) finishReply(out []byte, flags uint16, rcode int, answers, author
 	return out
 }
 
-// doBit returns the first flags byte of an OPT record, which contains the DNSSEC OK bit.
-func doBit(dnssecOK bool) byte {
+// ednsFlagsByte returns the first flags byte of an OPT record, which contains the DNSSEC OK bit.
+func ednsFlagsByte(dnssecOK bool) byte {
 	if dnssecOK {
 		return 0x80
 	}
@@ -221,7 +221,7 @@ func doBit(dnssecOK bool) byte {
 
 // replyRoom returns the maximum size of the reply, not counting its OPT record.
 func (q *query) replyRoom() int {
-	if q.edns {
+	if q.hasEDNS {
 		return q.maxReplyLen - optLen
 	}
 	return q.maxReplyLen

@@ -24,35 +24,35 @@ type responder struct {
 	// once.
 	deferReply func() (send func(reply []byte))
 
-	query       query
-	pluginQuery directive.Query // the query as plugins see it; a field, so that it needs no allocation
-	rotation    uint32          // incremented for each query, to rotate the order of addresses
-	zone        int             // clusterZone or externalZone, for metrics
-	blocks      *directive.Blocks
-	block       *directive.Block     // block that matched the client's query; a rewritten query stays in it
-	observers   []directive.Observer // observers that are waiting for the reply
-	cnameDepth  int                  // number of CNAMEs that were followed to reach this query
+	query        query
+	pluginQuery  directive.Query // the query as plugins see it; a field, so that it needs no allocation
+	addrRotation uint32          // incremented for each query, to rotate the order of addresses
+	metricsZone  int             // clusterZone or externalZone, for metrics
+	blocks       *directive.Blocks
+	block        *directive.Block     // block that matched the client's query; a rewritten query stays in it
+	observers    []directive.Observer // observers that are waiting for the reply
+	cnameDepth   int                  // number of CNAMEs that were followed to reach this query
 }
 
 // respond writes the reply to request into out and returns it. The result is empty if the request gets no reply, or if
 // the reply will be sent later. limit is maxUDPSize or maxTCPSize.
 func (r *responder) respond(out, request []byte, limit int) []byte {
 	q := &r.query
-	r.zone = externalZone
+	r.metricsZone = externalZone
 	if ok := q.parse(request, limit); !ok {
 		return out[:0]
 	}
 
 	out = q.startReply(out, request)
-	if q.rcode != 0 { // the query is malformed or not supported
+	if q.rejectRcode != 0 { // the query is malformed or not supported
 		r.counters.countQuery(externalZone, q)
-		return r.finishWithoutRecords(out, noFlags, q.rcode)
+		return r.finishWithoutRecords(out, noFlags, q.rejectRcode)
 	}
 	if r.server.authority != nil {
 		return r.answerFromAuthority(out)
 	}
 
-	r.rotation++
+	r.addrRotation++
 	r.blocks = r.server.settings.Load()
 	r.block = r.blocks.Match(q.name.Wire())
 	return r.runChain(r.block.Chain, out, request)
@@ -122,7 +122,7 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 	if q.qtype == dns.TypePTR {
 		out, answer = view.AppendPTR(out, &q.name, lookup.PrimaryDomain, q.replyRoom())
 	} else {
-		out, answer = view.AppendAnswer(out, &q.name, q.qtype, q.replyRoom(), r.rotation)
+		out, answer = view.AppendAnswer(out, &q.name, q.qtype, q.replyRoom(), r.addrRotation)
 	}
 
 	fallsThrough := answer.Rcode == dns.RcodeNXDomain && lookup.Fallthrough.Contains(q.name.Wire())
@@ -130,12 +130,12 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 		return nil, false
 	}
 
-	r.zone = clusterZone
+	r.metricsZone = clusterZone
 	r.counters.countQuery(clusterZone, q)
 	switch {
 	case answer.CNAMETarget == "": // the answer is complete
 		flags := r.recursionFlag() | flagAA | truncationFlag(answer.Truncated)
-		return r.finishAndCount(out, flags, int(answer.Rcode), answer.Answers, answer.Authority, answer.Extra), true
+		return r.finishAndCountRcode(out, flags, int(answer.Rcode), answer.Answers, answer.Authority, answer.Extra), true
 	case !answer.TargetInCluster && r.blocks.OnlyForwards([]byte(answer.CNAMETarget)):
 		// No other plugin applies to the ExternalName's target, so ask the upstreams directly.
 		return r.forwardExternalName(out, request, answer), true
@@ -147,7 +147,7 @@ func (r *responder) answerFromCluster(lookup *directive.ClusterLookup, out, requ
 // plugin has handled the query.
 func (r *responder) answerExternal(action directive.Action, out, request []byte) []byte {
 	r.counters.countQuery(externalZone, &r.query)
-	r.query.shuffle = r.block.Shuffles()
+	r.query.shuffleAddrs = r.block.Shuffles()
 
 	switch action := action.(type) {
 	case *directive.Route:
@@ -183,20 +183,20 @@ func (r *responder) answerFromPlugin(answer *directive.Reply, out, request []byt
 	return r.query.writeRecords(out, flags, answer)
 }
 
-// finishAndCount completes the reply with query.finishReply, and counts its response code in the metrics.
-func (r *responder) finishAndCount(out []byte, flags uint16, rcode int, answers, authority, extra uint16) []byte {
-	r.counters.countRcode(r.zone, rcode)
+// finishAndCountRcode completes the reply with query.finishReply, and counts its response code in the metrics.
+func (r *responder) finishAndCountRcode(out []byte, flags uint16, rcode int, answers, authority, extra uint16) []byte {
+	r.counters.countRcode(r.metricsZone, rcode)
 	return r.query.finishReply(out, flags, rcode, answers, authority, extra)
 }
 
-// finishWithoutRecords is like finishAndCount, for a reply that consists of just the header and the question.
+// finishWithoutRecords is like finishAndCountRcode, for a reply that consists of just the header and the question.
 func (r *responder) finishWithoutRecords(out []byte, flags uint16, rcode int) []byte {
-	return r.finishAndCount(out, flags, rcode, 0, 0, 0)
+	return r.finishAndCountRcode(out, flags, rcode, 0, 0, 0)
 }
 
 // refuseClient returns the REFUSED reply to a UDP query from a client that is not allowed to use the server.
 func (r *responder) refuseClient(out, request []byte) []byte {
-	r.zone = externalZone
+	r.metricsZone = externalZone
 	if ok := r.query.parse(request, maxUDPSize); !ok {
 		return out[:0]
 	}

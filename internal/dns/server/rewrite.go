@@ -36,16 +36,16 @@ func (r *responder) answerRewritten(
 	// An inner responder runs the rest of the chain. If its reply is sent later, deferReply converts it back then.
 	limit := r.query.maxReplyLen
 	inner := responder{
-		server:     r.server,
-		counters:   r.counters,
-		client:     r.client,
-		receivedAt: r.receivedAt,
-		rotation:   r.rotation,
-		blocks:     r.blocks,
-		overTCP:    r.overTCP,
-		zone:       externalZone,
-		block:      r.block,
-		cnameDepth: r.cnameDepth,
+		server:       r.server,
+		counters:     r.counters,
+		client:       r.client,
+		receivedAt:   r.receivedAt,
+		addrRotation: r.addrRotation,
+		blocks:       r.blocks,
+		overTCP:      r.overTCP,
+		metricsZone:  externalZone,
+		block:        r.block,
+		cnameDepth:   r.cnameDepth,
 		deferReply: func() func([]byte) {
 			send := r.deferObservedReply()
 			return func(reply []byte) { send(restoreReply(reply, rewrite, original, limit)) }
@@ -54,13 +54,13 @@ func (r *responder) answerRewritten(
 
 	// limit may be a UDP client's smaller size, but parse expects maxUDPSize or maxTCPSize.
 	inner.query.parse(rewritten, max(limit, maxUDPSize))
-	if inner.query.rcode != 0 { // rewritten to an unsupported type, such as AXFR
-		return r.answerExternal(&directive.Denial{Rcode: inner.query.rcode}, out, request)
+	if inner.query.rejectRcode != 0 { // rewritten to an unsupported type, such as AXFR
+		return r.answerExternal(&directive.Denial{Rcode: inner.query.rejectRcode}, out, request)
 	}
 
 	innerOut := inner.query.startReply(nil, rewritten)
 	reply := inner.runChain(chain, innerOut, rewritten)
-	r.zone = inner.zone
+	r.metricsZone = inner.metricsZone
 	if len(reply) == 0 { // dropped, or sent later
 		return out[:0]
 	}

@@ -92,12 +92,12 @@ type Server struct {
 
 	authority Authority // if set, it answers all queries instead of the table and the settings
 
-	settings                         atomic.Pointer[directive.Blocks]
-	forwarder                        *forward.Forwarder
-	failureSampler, rejectionSampler logSampler
-	inner                            innerServers
-	refusedQueries                   atomic.Uint64 // queries from clients that are not allowed
-	acceptedConns                    atomic.Uint64 // TCP connections accepted so far
+	settings                               atomic.Pointer[directive.Blocks]
+	forwarder                              *forward.Forwarder
+	failureLogSampler, rejectionLogSampler logSampler
+	innerServers                           innerServers
+	refusedQueries                         atomic.Uint64 // queries from clients that are not allowed
+	acceptedConns                          atomic.Uint64 // TCP connections accepted so far
 
 	countersMu sync.Mutex
 	counters   []*socketCounters
@@ -212,7 +212,7 @@ const shutdownGracePeriod = 2 * time.Second
 // the addresses and redirects that it added.
 func (s *Server) Run(ctx context.Context) (err error) {
 	defer s.setNotReady("stopped")
-	defer s.inner.close()
+	defer s.innerServers.close()
 	defer s.forwarder.Close()
 
 	// As an endpoint of the DNS Service (AddrsExist), wait for the settings before opening sockets. Until then, clients

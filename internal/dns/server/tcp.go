@@ -24,10 +24,10 @@ const (
 	maxTCPConnsPerClient = 64   // per client address
 	maxTCPQuerySize      = 4096
 
-	// endpointConnFactor multiplies the connection limits when the server is an endpoint of the DNS Service. A single
+	// serviceEndpointConnFactor multiplies the connection limits when the server is an endpoint of the DNS Service. A single
 	// client may then be a cache for a whole node, such as NodeLocal DNSCache, which opens a connection for each query in
 	// flight.
-	endpointConnFactor = 16
+	serviceEndpointConnFactor = 16
 )
 
 // serveTCP accepts connections until the listener is closed, and returns after the last connection has ended.
@@ -37,8 +37,8 @@ func (s *Server) serveTCP(ctx context.Context, l net.Listener) error {
 
 	limiter := connLimiter{maxTotal: maxTCPConns, maxPerClient: maxTCPConnsPerClient}
 	if s.cfg.AddrsExist { // the server is an endpoint of the DNS Service
-		limiter.maxTotal = endpointConnFactor * maxTCPConns
-		limiter.maxPerClient = endpointConnFactor * maxTCPConnsPerClient
+		limiter.maxTotal = serviceEndpointConnFactor * maxTCPConns
+		limiter.maxPerClient = serviceEndpointConnFactor * maxTCPConnsPerClient
 	}
 
 	counters := s.newCounters("tcp", l.Addr().(*net.TCPAddr).IP)
@@ -153,7 +153,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 		if err := writer.writeReply(out); err != nil {
 			return
 		}
-		r.counters.observeReply(r.zone, len(out), time.Since(r.receivedAt))
+		r.counters.observeReply(r.metricsZone, len(out), time.Since(r.receivedAt))
 	}
 }
 
@@ -181,10 +181,10 @@ func readFrame(reader *bufio.Reader) ([]byte, error) {
 // replyWriter writes the replies of one TCP connection. It is safe for concurrent use, because deferred replies are
 // sent from other goroutines.
 type replyWriter struct {
-	conn     net.Conn
-	mu       sync.Mutex
-	frame    []byte         // reused write buffer
-	deferred sync.WaitGroup // deferred replies that are not written yet
+	conn            net.Conn
+	mu              sync.Mutex
+	frame           []byte         // reused write buffer
+	deferredReplies sync.WaitGroup // deferred replies that are not written yet
 }
 
 // writeReply writes one reply, prefixed with its length.
@@ -203,10 +203,10 @@ func (w *replyWriter) writeReply(reply []byte) error {
 // deferReply implements responder.deferReply. The returned function writes in a new goroutine, so that a slow client
 // does not block others that are waiting for the same answer.
 func (w *replyWriter) deferReply() func(reply []byte) {
-	w.deferred.Add(1)
+	w.deferredReplies.Add(1)
 	return func(reply []byte) {
 		go func() {
-			defer w.deferred.Done()
+			defer w.deferredReplies.Done()
 			if err := w.writeReply(reply); err != nil {
 				w.conn.Close() // also ends the read loop
 			}
@@ -219,7 +219,7 @@ func (w *replyWriter) deferReply() func(reply []byte) {
 // Closing a socket that has an unread query would reset the connection. A reset can destroy replies in transit, and
 // clients treat it as a failure. After a clean close, they simply repeat their query (RFC 7766, 6.2.4).
 func (w *replyWriter) closeGracefully() {
-	w.deferred.Wait()
+	w.deferredReplies.Wait()
 
 	halfCloser, ok := w.conn.(interface{ CloseWrite() error })
 	if !ok {
@@ -235,6 +235,6 @@ func (w *replyWriter) closeGracefully() {
 
 // waitAndClose waits until all deferred replies are written, and closes the connection.
 func (w *replyWriter) waitAndClose() {
-	w.deferred.Wait()
+	w.deferredReplies.Wait()
 	w.conn.Close()
 }

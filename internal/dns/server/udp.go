@@ -62,7 +62,7 @@ func (s *Server) serveUDP(conn *net.UDPConn) error {
 			}
 
 			batchConn.QueueReply(i, reply)
-			sent[replies].zone = r.zone
+			sent[replies].zone = r.metricsZone
 			sent[replies].size = len(reply)
 			replies++
 		}

@@ -19,20 +19,20 @@ func (r *responder) answerFromUpstreams(route *directive.Route, out, request []b
 	q := &r.query
 	switch {
 	case q.qtype == dns.TypeANY: // RFC 8482
-		return r.finishAndCount(dns.AppendANY(out), flagRA, dns.RcodeSuccess, 1, 0, 0)
+		return r.finishAndCountRcode(dns.AppendANY(out), flagRA, dns.RcodeSuccess, 1, 0, 0)
 	case q.qtype == dns.TypeHINFO && r.server.forwarder.DetectLoop(q.name.Wire()):
 		return r.finishWithoutRecords(out, flagRA, dns.RcodeNXDomain)
 	}
-	return r.forwardQuery(route, string(q.name.Wire()), out, request, completeForwardedReply)
+	return r.forwardQuery(route, string(q.name.Wire()), out, request, buildForwardedReply)
 }
 
-// completeFunc builds the reply to q from an upstream's answer. out holds the header and the question.
-type completeFunc func(q *query, out []byte, answer *forward.Answer) []byte
+// buildReplyFunc builds the reply to q from an upstream's answer. out holds the header and the question.
+type buildReplyFunc func(q *query, out []byte, answer *forward.Answer) []byte
 
 // forwardQuery resolves a wire name through a route. On a cache hit, it returns the reply. Otherwise the reply is sent
 // when an upstream answers, and complete may run in another goroutine.
 func (r *responder) forwardQuery(
-	route *directive.Route, name string, out, request []byte, complete completeFunc,
+	route *directive.Route, name string, out, request []byte, complete buildReplyFunc,
 ) []byte {
 	upstreamQuery := forward.Query{
 		Name:             name,
@@ -42,23 +42,23 @@ func (r *responder) forwardQuery(
 	}
 	if cached := route.Pool.LookupCache(upstreamQuery); cached != nil {
 		out = complete(&r.query, out, cached)
-		r.counters.countRcode(r.zone, replyRcode(out))
+		r.counters.countRcode(r.metricsZone, replyRcode(out))
 		r.server.logFailure(&r.query, r.client, cached)
 		return out
 	}
 
 	pending := &pendingQuery{
-		server:     r.server,
-		query:      r.query,
-		head:       bytes.Clone(request[:r.query.questionEnd]),
-		counters:   r.counters,
-		zone:       r.zone,
-		receivedAt: r.receivedAt,
-		client:     r.client,
-		complete:   complete,
-		send:       r.deferObservedReply(),
+		server:            r.server,
+		query:             r.query,
+		headerAndQuestion: bytes.Clone(request[:r.query.questionEnd]),
+		counters:          r.counters,
+		metricsZone:       r.metricsZone,
+		receivedAt:        r.receivedAt,
+		client:            r.client,
+		buildReply:        complete,
+		send:              r.deferObservedReply(),
 	}
-	client := forward.Client{Addr: r.client, TCP: r.overTCP, EDNS: r.query.edns, AD: r.query.flags&flagAD != 0}
+	client := forward.Client{Addr: r.client, TCP: r.overTCP, EDNS: r.query.hasEDNS, AD: r.query.flags&flagAD != 0}
 	route.Pool.Resolve(upstreamQuery, client, pending.deliverAnswer)
 	return out[:0]
 }
@@ -66,32 +66,32 @@ func (r *responder) forwardQuery(
 // pendingQuery is a client's query that is waiting for an upstream. It holds a copy of all that is needed to reply,
 // because the responder moves on to the next message.
 type pendingQuery struct {
-	server     *Server
-	query      query
-	client     netip.Addr
-	head       []byte // header and question of the request
-	counters   *socketCounters
-	zone       int
-	receivedAt time.Time
-	complete   completeFunc
-	send       func(reply []byte)
+	server            *Server
+	query             query
+	client            netip.Addr
+	headerAndQuestion []byte // header and question of the request
+	counters          *socketCounters
+	metricsZone       int
+	receivedAt        time.Time
+	buildReply        buildReplyFunc
+	send              func(reply []byte)
 }
 
 // deliverAnswer builds the reply from an upstream's answer, updates the metrics, and sends the reply to the client.
 func (p *pendingQuery) deliverAnswer(answer *forward.Answer) {
-	out := p.query.startReply(nil, p.head)
-	reply := p.complete(&p.query, out, answer)
+	out := p.query.startReply(nil, p.headerAndQuestion)
+	reply := p.buildReply(&p.query, out, answer)
 
-	p.counters.countRcode(p.zone, replyRcode(reply))
-	p.counters.observeReply(p.zone, len(reply), time.Since(p.receivedAt))
+	p.counters.countRcode(p.metricsZone, replyRcode(reply))
+	p.counters.observeReply(p.metricsZone, len(reply), time.Since(p.receivedAt))
 	p.server.logFailure(&p.query, p.client, answer)
 
 	p.send(reply)
 }
 
-// completeForwardedReply is the completeFunc that relays an upstream's answer, truncated to the size that the client
+// buildForwardedReply is the buildReplyFunc that relays an upstream's answer, truncated to the size that the client
 // accepts.
-func completeForwardedReply(q *query, out []byte, answer *forward.Answer) []byte {
+func buildForwardedReply(q *query, out []byte, answer *forward.Answer) []byte {
 	flags := flagRA | truncationFlag(answer.Truncated)
 	if answer.Authoritative {
 		flags |= flagAA
@@ -126,7 +126,7 @@ func completeForwardedReply(q *query, out []byte, answer *forward.Answer) []byte
 // the reply. out already holds the CNAMEs that lead to the target.
 func (r *responder) forwardExternalName(out, request []byte, answer dns.Answer) []byte {
 	route := r.blocks.MatchRoute([]byte(answer.CNAMETarget))
-	r.query.shuffle = r.block.Shuffles()
+	r.query.shuffleAddrs = r.block.Shuffles()
 
 	// Decode the CNAMEs. That needs the answer count in the header for a moment.
 	cnames := new(mdns.Msg)
@@ -135,7 +135,7 @@ func (r *responder) forwardExternalName(out, request []byte, answer dns.Answer) 
 	binary.BigEndian.PutUint16(out[answerCountOffset:], 0)
 	if route == nil || err != nil {
 		// Return just the CNAMEs. The client may be able to resolve the target elsewhere.
-		return r.finishAndCount(out, flagAA, dns.RcodeSuccess, answer.Answers, 0, 0)
+		return r.finishAndCountRcode(out, flagAA, dns.RcodeSuccess, answer.Answers, 0, 0)
 	}
 
 	complete := func(q *query, out []byte, resolved *forward.Answer) []byte {
