@@ -27,24 +27,24 @@ type conn struct {
 
 	mu                sync.Mutex
 	phase             phase
-	timer             *time.Timer // ends phaseServing and phaseDraining
+	shutdownTimer     *time.Timer // ends phaseServing and phaseDraining
 	idleSince         time.Time
 	shutdownScheduled bool
 
-	streams          map[uint32]*stream // open streams by ID
-	lastStreamID     uint32             // highest stream ID that the client has opened
-	lastAcceptedID   uint32             // highest stream ID opened before phaseFinishing
-	lastResetID      uint32             // highest stream ID we reset; its frames may still be in flight
-	activeHandlers   int                // running Handlers, including those of closed streams
-	unaccountedBytes int                // see maxUnaccountedBytes
-	fullSince        time.Time          // since when all Handler slots are taken; zero once a stream gets one
-	capacityFreed    sync.Cond          // signalled when activeHandlers or unaccountedBytes drops
+	streams           map[uint32]*stream // open streams by ID
+	lastStreamID      uint32             // highest stream ID that the client has opened
+	lastAcceptedID    uint32             // highest stream ID opened before phaseFinishing
+	lastResetID       uint32             // highest stream ID we reset; its frames may still be in flight
+	activeHandlers    int                // running Handlers, including those of closed streams
+	unaccountedBytes  int                // see maxUnaccountedBytes
+	handlersFullSince time.Time          // since when all Handler slots are taken; zero once a stream gets one
+	capacityFreed     sync.Cond          // signalled when activeHandlers or unaccountedBytes drops
 
-	frameAllowance, resetAllowance allowance
-	freeDataFrames                 int // DATA frames that may arrive after we reset an upload without costing tokens
-	inflow                         inflow
-	outflow                        outflow
-	out                            output
+	frameTokens, resetTokens tokenBucket
+	expectedLateDataFrames   int // DATA frames that may arrive after we reset an upload without costing tokens
+	receiveWindow            receiveWindow
+	sendScheduler            sendScheduler
+	out                      output
 }
 
 // phase is the stage of a connection's graceful shutdown.
@@ -64,27 +64,27 @@ const (
 	busyRoundTripTimeout = 10 * time.Second
 )
 
-// quietInterval is how long a client must start no request to count as quiet.
-const quietInterval = 100 * time.Millisecond
+// minRequestPause is how long a client must start no request to count as quiet.
+const minRequestPause = 100 * time.Millisecond
 
-var errFinished = errors.New("the connection has served its last request")
+var errConnFinished = errors.New("the connection has served its last request")
 
 // newConn sets up a connection and queues the server's initial SETTINGS and WINDOW_UPDATE frames.
 func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	c := &conn{
-		server:    s,
-		socket:    socket,
-		info:      info,
-		streams:   map[uint32]*stream{},
-		idleSince: time.Now(),
-		inflow:    inflow{available: s.Window.ConnectionBytes()},
-		outflow:   outflow{window: initialWindow, initialStreamWindow: initialWindow},
+		server:        s,
+		socket:        socket,
+		info:          info,
+		streams:       map[uint32]*stream{},
+		idleSince:     time.Now(),
+		receiveWindow: receiveWindow{available: s.Window.ConnectionBytes()},
+		sendScheduler: sendScheduler{connWindow: initialWindow, initialStreamWindow: initialWindow},
 	}
 
 	c.capacityFreed.L = &c.mu
 	// Set up reading and writing. The Framer writes to c.out, which queues frames for the socket.
 	c.decoder.init()
-	c.out.init(socket, &c.mu, c.outflow.wakeNextSender)
+	c.out.init(socket, &c.mu, c.sendScheduler.wakeNextSender)
 	c.in = socket
 	if !info.TLS { // TLS already buffers
 		c.in = bufio.NewReaderSize(socket, 2<<10)
@@ -97,14 +97,14 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.timer = time.AfterFunc(s.IdleTimeout, c.onTimer)
+	c.shutdownTimer = time.AfterFunc(s.IdleTimeout, c.onTimer)
 	_ = c.framer.WriteSettings(
 		h2.Setting{ID: h2.SettingMaxConcurrentStreams, Val: message.MaxStreams},
 		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
 		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHeaderBytes},
 	)
 	// SETTINGS cannot change the window of the connection (stream 0), so raise it from the protocol's default.
-	c.sendWindowUpdate(0, c.inflow.available-initialWindow)
+	c.sendWindowUpdate(0, c.receiveWindow.available-initialWindow)
 	return c
 }
 
@@ -168,7 +168,7 @@ func (c *conn) readFrame(first bool) error {
 	defer c.mu.Unlock()
 
 	if c.phase == phaseFinished {
-		return errFinished
+		return errConnFinished
 	}
 	if err := c.handleFrame(head, frame, err); err != nil {
 		return err
@@ -203,14 +203,14 @@ func (c *conn) CloseWhenIdle(bool) {
 func (c *conn) scheduleShutdown() {
 	if !c.shutdownScheduled {
 		c.shutdownScheduled = true
-		c.drainWhenQuiet(roundTripTimeout)
+		c.drainAtNextPause(roundTripTimeout)
 	}
 }
 
-// drainWhenQuiet starts draining once no stream has been opened for quietInterval, or when remaining runs out.
-func (c *conn) drainWhenQuiet(remaining time.Duration) {
+// drainAtNextPause starts draining once no stream has been opened for minRequestPause, or when remaining runs out.
+func (c *conn) drainAtNextPause(remaining time.Duration) {
 	previousID := c.lastStreamID
-	time.AfterFunc(quietInterval, func() {
+	time.AfterFunc(minRequestPause, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 
@@ -220,11 +220,11 @@ func (c *conn) drainWhenQuiet(remaining time.Duration) {
 
 		// Quiet means no new stream since the last check. An unused connection does not count as quiet, nor does one whose
 		// Handler slots are all taken.
-		quiet := c.lastStreamID == previousID && previousID != 0 && c.fullSince.IsZero()
-		if quiet || remaining <= quietInterval {
+		quiet := c.lastStreamID == previousID && previousID != 0 && c.handlersFullSince.IsZero()
+		if quiet || remaining <= minRequestPause {
 			c.startDraining()
 		} else {
-			c.drainWhenQuiet(remaining - quietInterval)
+			c.drainAtNextPause(remaining - minRequestPause)
 		}
 	})
 }
@@ -233,7 +233,7 @@ func (c *conn) drainWhenQuiet(remaining time.Duration) {
 // streams are in flight (RFC 9113, section 6.8).
 const drainPingData = "farewell"
 
-// startDraining sends the first of two GOAWAY frames, which excludes no stream; stopAccepting sends the second. Two
+// startDraining sends the first of two GOAWAY frames, which excludes no stream; sendFinalGoAway sends the second. Two
 // steps are needed because not every client retries a request that GOAWAY has excluded.
 func (c *conn) startDraining() {
 	if c.phase != phaseServing {
@@ -246,14 +246,14 @@ func (c *conn) startDraining() {
 
 	// If the PING is not acknowledged in time, onTimer sends the second GOAWAY. Allow longer if the PING may be queued
 	// behind a current or recent response.
-	c.timer.Reset(roundTripTimeout)
+	c.shutdownTimer.Reset(roundTripTimeout)
 	if c.activeHandlers > 0 || time.Since(c.idleSince) < busyRoundTripTimeout {
-		c.timer.Reset(busyRoundTripTimeout)
+		c.shutdownTimer.Reset(busyRoundTripTimeout)
 	}
 }
 
-// stopAccepting sends the final GOAWAY. New streams are then ignored, and the connection closes after the open ones.
-func (c *conn) stopAccepting() {
+// sendFinalGoAway sends the final GOAWAY. New streams are then ignored, and the connection closes after the open ones.
+func (c *conn) sendFinalGoAway() {
 	if c.phase < phaseFinishing {
 		c.phase = phaseFinishing
 		_ = c.framer.WriteGoAway(c.lastAcceptedID, h2.ErrCodeNo, nil)
@@ -278,11 +278,11 @@ func (c *conn) onTimer() {
 	remaining := c.server.IdleTimeout - time.Since(c.idleSince)
 	switch {
 	case c.phase != phaseServing: // the client has not acknowledged the PING from startDraining in time
-		c.stopAccepting()
+		c.sendFinalGoAway()
 	case c.activeHandlers > 0:
-		c.timer.Reset(c.server.IdleTimeout)
+		c.shutdownTimer.Reset(c.server.IdleTimeout)
 	case remaining > 0:
-		c.timer.Reset(remaining)
+		c.shutdownTimer.Reset(remaining)
 	default:
 		c.startDraining()
 	}
@@ -293,7 +293,7 @@ func (c *conn) close(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.timer.Stop()
+	c.shutdownTimer.Stop()
 	// Unless the connection has finished gracefully, abort its requests. The client then has roundTripTimeout to take the
 	// remaining frames.
 	if c.phase != phaseFinished {
@@ -307,7 +307,7 @@ func (c *conn) close(cause error) {
 	}
 
 	// Send the remaining frames. Linger can take seconds, so it runs without the lock.
-	err := c.out.flush(c.out.queued, writeNow)
+	err := c.out.flush(c.out.totalQueued, writeNow)
 	c.mu.Unlock()
 	if err == nil {
 		wire.Linger(c.socket)

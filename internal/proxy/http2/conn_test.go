@@ -48,7 +48,8 @@ func TestOnlyRequestsKeepAConnection(t *testing.T) {
 }
 
 func TestShutdownWaitsASecondForAPause(t *testing.T) {
-	for requests, want := range map[int]time.Duration{1: 2 * quietInterval, 3: 4 * quietInterval, 99: roundTripTimeout} {
+	for requests, want := range map[int]time.Duration{1: 2 * minRequestPause, 3: 4 * minRequestPause,
+		99: roundTripTimeout} {
 		connected(t, func(c *client) {
 			start := time.Now()
 			c.server.Shutdown(c.t.Context(), 0, time.Hour)
@@ -56,7 +57,7 @@ func TestShutdownWaitsASecondForAPause(t *testing.T) {
 				if n < requests {
 					c.get(uint32(2*n+1), "/")
 				}
-				time.Sleep(quietInterval)
+				time.Sleep(minRequestPause)
 			}
 			if got := time.Since(start); got != want {
 				c.t.Errorf("with %d requests, GOAWAY comes after %s, want %s", requests, got, want)
@@ -69,12 +70,12 @@ func TestShutdownWaitsASecondForAPause(t *testing.T) {
 func TestShutdownCountsItsSecondFromALateFirstRequest(t *testing.T) {
 	connected(t, func(c *client) {
 		c.server.Shutdown(c.t.Context(), 0, time.Hour)
-		time.Sleep(roundTripTimeout - quietInterval/2)
+		time.Sleep(roundTripTimeout - minRequestPause/2)
 
 		start := time.Now()
 		for n := 0; n < 99 && !slices.Contains(c.received(), leaveNow); n++ {
 			c.get(uint32(2*n+1), "/")
-			time.Sleep(quietInterval)
+			time.Sleep(minRequestPause)
 		}
 		if got := time.Since(start); got != roundTripTimeout {
 			c.t.Errorf("GOAWAY comes %s after the first request, want %s", got, roundTripTimeout)

@@ -21,16 +21,16 @@ type encoder struct {
 	block      bytes.Buffer
 	fieldCount int // fields written to the current block
 
-	// recent holds copies of the previous block's fields. HPACK retains the strings it is given, so a message's strings
+	// previousFields holds copies of the previous block's fields. HPACK retains the strings it is given, so a message's strings
 	// must be copied. Most responses can reuse the copies made for the previous one.
-	recent    []message.Field
-	numberBuf [20]byte
+	previousFields []message.Field
+	numberBuf      [20]byte
 }
 
-// The limits of encoder.recent.
+// The limits of encoder.previousFields.
 const (
-	maxRecentFields    = 24
-	maxRecentFieldSize = 128
+	maxPreviousFields    = 24
+	maxPreviousFieldSize = 128
 )
 
 // encodeHeader encodes a response header. It adds Content-Length if the length is known, and Date if it is missing from
@@ -55,7 +55,7 @@ func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byt
 }
 
 func (e *encoder) encodeTrailer(h message.Header) []byte {
-	e.fieldCount = maxRecentFields // makes writeField leave e.recent alone, so that the next header can reuse it
+	e.fieldCount = maxPreviousFields // makes writeField leave e.recent alone, so that the next header can reuse it
 	for _, f := range h {
 		if isValidResponseField(f) {
 			e.writeField(f)
@@ -80,11 +80,11 @@ func (e *encoder) writeNumberField(name string, n int64) {
 func (e *encoder) writeField(f message.Field) {
 	// HPACK keeps the strings, so it needs a copy. Store the copy in e.recent if the field is small and there is room.
 	copied := new(message.Field)
-	if e.fieldCount < maxRecentFields && len(f.Name)+len(f.Value) <= maxRecentFieldSize {
-		if e.fieldCount == len(e.recent) {
-			e.recent = append(e.recent, message.Field{})
+	if e.fieldCount < maxPreviousFields && len(f.Name)+len(f.Value) <= maxPreviousFieldSize {
+		if e.fieldCount == len(e.previousFields) {
+			e.previousFields = append(e.previousFields, message.Field{})
 		}
-		copied = &e.recent[e.fieldCount]
+		copied = &e.previousFields[e.fieldCount]
 		e.fieldCount++
 	}
 

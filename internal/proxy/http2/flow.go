@@ -8,33 +8,33 @@ import (
 	h2 "golang.org/x/net/http2"
 )
 
-// inflow is the receive window of a stream or a connection. Every function in this file requires conn.mu.
-type inflow struct {
-	available int64 // bytes that the client may still send
-	freed     int64 // bytes consumed but not yet returned with WINDOW_UPDATE
+// receiveWindow is the receive window of a stream or a connection. Every function in this file requires conn.mu.
+type receiveWindow struct {
+	available  int64 // bytes that the client may still send
+	freedBytes int64 // bytes consumed but not yet returned with WINDOW_UPDATE
 }
 
 // consume subtracts n bytes from the window, and reports whether they fit.
-func (f *inflow) consume(n int64) bool {
+func (f *receiveWindow) consume(n int64) bool {
 	f.available -= n
 	return f.available >= 0
 }
 
 // takeIncrement adds the freed bytes to the window, and returns their number for a WINDOW_UPDATE frame. To avoid tiny
 // updates, it returns 0 until they reach minIncrement or the size of the remaining window.
-func (f *inflow) takeIncrement(minIncrement int64) (increment int64) {
-	if f.freed >= min(minIncrement, f.available) {
-		increment = f.freed
-		f.available += f.freed
-		f.freed = 0
+func (f *receiveWindow) takeIncrement(minIncrement int64) (increment int64) {
+	if f.freedBytes >= min(minIncrement, f.available) {
+		increment = f.freedBytes
+		f.available += f.freedBytes
+		f.freedBytes = 0
 	}
 	return increment
 }
 
 // returnConnWindow lets the client send n more bytes over the connection.
 func (c *conn) returnConnWindow(n int64) {
-	c.inflow.freed += n
-	c.sendWindowUpdate(0, c.inflow.takeIncrement(c.server.Window.StreamBytes/2))
+	c.receiveWindow.freedBytes += n
+	c.sendWindowUpdate(0, c.receiveWindow.takeIncrement(c.server.Window.StreamBytes/2))
 }
 
 func (c *conn) sendWindowUpdate(id uint32, increment int64) {
@@ -43,17 +43,17 @@ func (c *conn) sendWindowUpdate(id uint32, increment int64) {
 	}
 }
 
-// outflow tracks the send windows, and makes streams take turns at the connection's window and output buffer.
-type outflow struct {
-	window              int64     // the connection's send window
+// sendScheduler tracks the send windows, and makes streams take turns at the connection's window and output buffer.
+type sendScheduler struct {
+	connWindow          int64     // the connection's send window
 	initialStreamWindow int64     // the client's SETTINGS_INITIAL_WINDOW_SIZE
 	activeSenders       int       // streams currently inside sendPart
-	waiting             []*stream // senders waiting for their turn, oldest first
+	waitingStreams      []*stream // senders waiting for their turn, oldest first
 }
 
 // nextSender returns the first waiting stream that is able to send, or nil.
-func (f *outflow) nextSender() *stream {
-	for _, s := range f.waiting {
+func (f *sendScheduler) nextSender() *stream {
+	for _, s := range f.waitingStreams {
 		if s.canSend() {
 			return s
 		}
@@ -62,59 +62,59 @@ func (f *outflow) nextSender() *stream {
 }
 
 // wakeNextSender wakes the stream whose turn it is. Call it whenever the result of nextSender may have changed.
-func (f *outflow) wakeNextSender() {
+func (f *sendScheduler) wakeNextSender() {
 	if s := f.nextSender(); s != nil {
-		s.changed.Broadcast()
+		s.stateChanged.Broadcast()
 	}
 }
 
 // sendWindow returns how many body bytes the stream may send. A SETTINGS frame can make the result negative.
 func (s *stream) sendWindow() int64 {
-	return min(s.conn.outflow.window, s.conn.outflow.initialStreamWindow+s.windowDelta)
+	return min(s.conn.sendScheduler.connWindow, s.conn.sendScheduler.initialStreamWindow+s.sendWindowDelta)
 }
 
 func (s *stream) canSend() bool {
 	return s.conn.out.hasRoom() && (!s.needsWindow || s.sendWindow() > 0)
 }
 
-// turnWait tracks how long one part of a response has waited to be sent.
-type turnWait struct {
+// sendWait tracks how long one part of a response has waited to be sent.
+type sendWait struct {
 	since time.Time
 	// maxSenders is the peak number of concurrent senders during the wait. It multiplies the write timeout, because a
 	// slow client may have requested many responses at once.
 	maxSenders int
 }
 
-// awaitTurn blocks until the stream may queue frames. The caller must call outflow.wakeNextSender afterwards.
-func (s *stream) awaitTurn(needsWindow bool, wait *turnWait) error {
+// awaitTurnToSend blocks until the stream may queue frames. The caller must call outflow.wakeNextSender afterwards.
+func (s *stream) awaitTurnToSend(needsWindow bool, wait *sendWait) error {
 	c := s.conn
-	flow := &s.conn.outflow
+	flow := &s.conn.sendScheduler
 	s.needsWindow = needsWindow
 	if s.err != nil || (s.canSend() && flow.nextSender() == nil) { // failed, or free to send with nobody ahead
 		return s.err
 	}
 
 	// The client may need the frames queued so far before it opens its window.
-	if err := c.out.flush(s.queuedOffset, writeNow); err != nil {
+	if err := c.out.flush(s.lastFrameEnd, writeNow); err != nil {
 		return err
 	}
 
-	s.waitedForTurn = true
+	s.hasWaitedToSend = true
 	if wait.since.IsZero() {
 		wait.since = time.Now()
 	}
 
 	// Wait in line. The deadline grows with the number of senders, because they all share the client's bandwidth.
-	flow.waiting = append(flow.waiting, s)
+	flow.waitingStreams = append(flow.waitingStreams, s)
 	for s.err == nil && flow.nextSender() != s {
 		wait.maxSenders = max(wait.maxSenders, flow.activeSenders)
 		deadline := wait.since.Add(time.Duration(wait.maxSenders) * c.server.WriteTimeout)
-		if !waitUntil(&s.changed, deadline) {
+		if !waitUntil(&s.stateChanged, deadline) {
 			s.reset(h2.ErrCodeInternal, os.ErrDeadlineExceeded) // sets s.err, which ends the loop
 		}
 	}
 
-	flow.waiting = slices.DeleteFunc(flow.waiting, func(other *stream) bool { return other == s })
+	flow.waitingStreams = slices.DeleteFunc(flow.waitingStreams, func(other *stream) bool { return other == s })
 	flow.wakeNextSender()
 	return s.err
 }

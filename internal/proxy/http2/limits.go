@@ -38,11 +38,11 @@ const (
 	handlerSlotTimeout = time.Second
 )
 
-// An allowance starts with allowanceBurst tokens, and refills to that level over time. A frame costs one token, and so
+// An allowance starts with tokenBucketSize tokens, and refills to that level over time. A frame costs one token, and so
 // does each setting in a SETTINGS frame.
 const (
-	allowanceBurst = 1000
-	refillInterval = 10 * time.Millisecond // per token
+	tokenBucketSize     = 1000
+	tokenRefillInterval = 10 * time.Millisecond // per token
 )
 
 // Requests and response data earn tokens for the frame allowance, because they make normal clients send control frames.
@@ -54,27 +54,27 @@ const (
 	bytesPerToken      = 256
 )
 
-// allowance is a token bucket that limits control frames. Such frames are normal alongside requests, but a flood on
+// tokenBucket is a token bucket that limits control frames. Such frames are normal alongside requests, but a flood on
 // their own. The zero value is a full bucket.
-type allowance struct {
+type tokenBucket struct {
 	spent      int64 // negative when tokens were saved up, since a client may react to a whole window at once
 	refilledAt time.Time
 }
 
-func (a *allowance) addTokens(n int) { a.spent -= int64(n) }
+func (a *tokenBucket) addTokens(n int) { a.spent -= int64(n) }
 
 // refundToken returns one spent token, but never saves up beyond a full bucket.
-func (a *allowance) refundToken() { a.spent = max(a.spent-1, 0) }
+func (a *tokenBucket) refundToken() { a.spent = max(a.spent-1, 0) }
 
 // spendTokens refills the bucket, takes n tokens, and returns by how many tokens it is overdrawn.
-func (a *allowance) spendTokens(n int) (overdrawn int64) {
+func (a *tokenBucket) spendTokens(n int) (overdrawn int64) {
 	if a.spent <= 0 {
 		a.refilledAt = time.Now()
-	} else if refill := time.Since(a.refilledAt) / refillInterval; refill > 0 {
+	} else if refill := time.Since(a.refilledAt) / tokenRefillInterval; refill > 0 {
 		a.spent = max(a.spent-int64(refill), 0)
-		a.refilledAt = a.refilledAt.Add(refill * refillInterval)
+		a.refilledAt = a.refilledAt.Add(refill * tokenRefillInterval)
 	}
 
 	a.spent += int64(n)
-	return max(a.spent-allowanceBurst, 0)
+	return max(a.spent-tokenBucketSize, 0)
 }

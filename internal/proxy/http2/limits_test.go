@@ -55,7 +55,7 @@ func TestAFloodEndsItsConnection(t *testing.T) {
 func TestWorkAndTimePayForFrames(t *testing.T) {
 	for name, pay := range map[string]func(*client, uint32){
 		"work": func(c *client, id uint32) { c.get(id, "/") },
-		"time": func(*client, uint32) { time.Sleep(refillInterval) },
+		"time": func(*client, uint32) { time.Sleep(tokenRefillInterval) },
 	} {
 		connected(t, func(c *client) {
 			for id := uint32(1); id < 4*2200; id += 4 {

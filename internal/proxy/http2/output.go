@@ -26,25 +26,25 @@ const writeNow = false
 // output queues frames for the socket. A goroutine that needs to flush and finds no write in progress writes the frames
 // of all streams. All methods require conn.mu.
 type output struct {
-	socket    net.Conn
-	encoder   encoder
-	onEmptied func()    // called when there is room again
-	writeDone sync.Cond // signalled after each write to the socket
+	socket          net.Conn
+	encoder         encoder
+	onBufferEmptied func()    // called when there is room again
+	writeDone       sync.Cond // signalled after each write to the socket
 
-	pending       []byte
-	buffer        *[bufferSize]byte // backs pending; nil with only control frames, as no memory budget would cover it
-	controlFrames int               // control frames in pending
+	pending              []byte
+	buffer               *[bufferSize]byte // backs pending; nil with only control frames, as no memory budget would cover it
+	pendingControlFrames int               // control frames in pending
 
-	queued, written  uint64 // total bytes over the connection's lifetime
-	asyncFlushOffset uint64 // offset up to which flushSoon's goroutine writes; 0 if it is not running
-	writing          bool
-	err              error
+	totalQueued, totalWritten uint64 // total bytes over the connection's lifetime
+	asyncFlushOffset          uint64 // offset up to which flushInBackground's goroutine writes; 0 if it is not running
+	writing                   bool
+	err                       error
 }
 
 func (o *output) init(socket net.Conn, mu *sync.Mutex, onEmptied func()) {
 	o.socket = socket
 	o.writeDone.L = mu
-	o.onEmptied = onEmptied
+	o.onBufferEmptied = onEmptied
 	o.encoder.hpack = hpack.NewEncoder(&o.encoder.block)
 }
 
@@ -61,8 +61,8 @@ func (o *output) reserveBuffer() {
 // Write queues a control frame from the Framer. It never blocks or fails.
 func (o *output) Write(frame []byte) (int, error) {
 	o.pending = append(o.pending, frame...)
-	o.queued += uint64(len(frame))
-	o.flushSoon()
+	o.totalQueued += uint64(len(frame))
+	o.flushInBackground()
 	return len(frame), nil
 }
 
@@ -74,7 +74,7 @@ func (o *output) queueFrame(kind h2.FrameType, flags h2.Flags, id uint32, payloa
 	b = append(b, byte(flags))
 	b = binary.BigEndian.AppendUint32(b, id)
 	o.pending = append(b, payload...)
-	o.queued += uint64(frameHeaderSize + len(payload))
+	o.totalQueued += uint64(frameHeaderSize + len(payload))
 }
 
 func flagIf(set bool, flag h2.Flags) h2.Flags {
@@ -108,7 +108,7 @@ func (o *output) queueHeaderBlock(id uint32, block []byte, end bool) {
 // flush blocks until all bytes up to offset end are written to the socket. With yield, other goroutines first get a
 // chance to add their frames to the same write.
 func (o *output) flush(end uint64, yield bool) error {
-	for o.written < end {
+	for o.totalWritten < end {
 		switch {
 		case o.err != nil:
 			return o.err
@@ -137,8 +137,8 @@ func (o *output) writePending(yield bool) {
 	buffer := o.buffer
 	o.pending = nil
 	o.buffer = nil
-	o.controlFrames = 0
-	o.onEmptied()
+	o.pendingControlFrames = 0
+	o.onBufferEmptied()
 
 	mu.Unlock()
 	_, err := o.socket.Write(frames)
@@ -153,20 +153,20 @@ func (o *output) writePending(yield bool) {
 	o.writing = false
 	o.err = err
 	if err == nil {
-		o.written += uint64(len(frames))
+		o.totalWritten += uint64(len(frames))
 	}
 	o.writeDone.Broadcast()
 }
 
-// flushSoon flushes from another goroutine, for callers that must not block on the client. It counts the last queued
+// flushInBackground flushes from another goroutine, for callers that must not block on the client. It counts the last queued
 // frame as a control frame.
-func (o *output) flushSoon() {
+func (o *output) flushInBackground() {
 	// Start the goroutine unless it is running. It needs conn.mu, so it sees the offset that is set below.
 	if o.asyncFlushOffset == 0 {
 		go func() {
 			o.writeDone.L.Lock()
 			defer o.writeDone.L.Unlock()
-			for o.written < o.asyncFlushOffset {
+			for o.totalWritten < o.asyncFlushOffset {
 				if err := o.flush(o.asyncFlushOffset, writeNow); err != nil {
 					break
 				}
@@ -174,14 +174,14 @@ func (o *output) flushSoon() {
 			o.asyncFlushOffset = 0
 		}()
 	}
-	o.asyncFlushOffset = o.queued
-	o.controlFrames++
+	o.asyncFlushOffset = o.totalQueued
+	o.pendingControlFrames++
 }
 
 // throttleControlFrames blocks if the client triggers control frames faster than it reads them.
 func (o *output) throttleControlFrames() error {
-	if o.controlFrames < maxPendingControlFrames {
+	if o.pendingControlFrames < maxPendingControlFrames {
 		return o.err
 	}
-	return o.flush(o.queued, writeNow)
+	return o.flush(o.totalQueued, writeNow)
 }

@@ -46,7 +46,7 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 		if !f.IsAck() {
 			_ = c.framer.WritePing(true, f.Data)
 		} else if c.phase == phaseDraining && string(f.Data[:]) == drainPingData {
-			c.stopAccepting()
+			c.sendFinalGoAway()
 		}
 	case *h2.PriorityFrame: // priorities are ignored, because streams take turns
 		if f.StreamDep == f.StreamID {
@@ -61,15 +61,15 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 	if err != nil {
 		return err
 	}
-	return c.chargeAllowance(&c.frameAllowance, 1) // these frames carry no request, so each costs a token
+	return c.chargeTokens(&c.frameTokens, 1) // these frames carry no request, so each costs a token
 }
 
-// chargeAllowance takes n tokens from bucket. A small overdraft only drains the connection, so that a client that is
+// chargeTokens takes n tokens from bucket. A small overdraft only drains the connection, so that a client that is
 // merely unusual loses no request. A large overdraft is treated as a flood.
-func (c *conn) chargeAllowance(bucket *allowance, n int) error {
+func (c *conn) chargeTokens(bucket *tokenBucket, n int) error {
 	overdrawn := bucket.spendTokens(n)
 	switch {
-	case overdrawn > allowanceBurst:
+	case overdrawn > tokenBucketSize:
 		return errFlood
 	case overdrawn > 0:
 		c.startDraining()
@@ -96,7 +96,7 @@ func (c *conn) rejectStream(id uint32, code h2.ErrCode, cause error) error {
 		c.server.Rejections.Inc(rejectReasonForError(cause))
 	}
 	c.server.Log.Debug("ingress: stream refused", "client", c.info.Peer, "code", code, "error", cause)
-	return c.chargeAllowance(&c.resetAllowance, 1)
+	return c.chargeTokens(&c.resetTokens, 1)
 }
 
 func (c *conn) sendReset(id uint32, code h2.ErrCode) {
@@ -124,7 +124,7 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	case !c.recordNewStream(id):
 		return c.receiveTrailer(f)
 	case id > c.lastAcceptedID: // the final GOAWAY has excluded this stream, so ignore it
-		return c.chargeAllowance(&c.resetAllowance, 1)
+		return c.chargeTokens(&c.resetTokens, 1)
 	case len(c.streams) == message.MaxStreams:
 		return c.rejectStream(id, h2.ErrCodeRefusedStream, nil)
 	case f.Truncated || len(f.RegularFields()) > message.MaxHeaderFields:
@@ -132,11 +132,11 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		const endStream = true
 		c.server.Rejections.Inc(message.HeaderTooLarge)
 		c.out.queueHeader(id, http.StatusRequestHeaderFieldsTooLarge, nil, 0, endStream)
-		c.out.flushSoon()
+		c.out.flushInBackground()
 		if !f.StreamEnded() {
 			c.sendReset(id, h2.ErrCodeNo)
 		}
-		return c.chargeAllowance(&c.resetAllowance, 1)
+		return c.chargeTokens(&c.resetTokens, 1)
 	}
 
 	s := streamPool.Get().(*stream)
@@ -146,7 +146,7 @@ func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 		return c.rejectStream(id, h2.ErrCodeProtocol, err)
 	}
 
-	c.frameAllowance.addTokens(tokensPerRequest)
+	c.frameTokens.addTokens(tokensPerRequest)
 	if c.server.conns.Draining() {
 		c.scheduleShutdown()
 	}
@@ -184,7 +184,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	if c.isIdleStream(id) {
 		return errProtocol
 	}
-	if !c.inflow.consume(size) {
+	if !c.receiveWindow.consume(size) {
 		return errFlowControl
 	}
 
@@ -195,7 +195,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 		// The client may not have seen our RST_STREAM or GOAWAY yet.
 	case s == nil || s.upload.isComplete():
 		err = c.rejectStream(id, h2.ErrCodeStreamClosed, nil)
-	case !s.upload.inflow.consume(size):
+	case !s.upload.receiveWindow.consume(size):
 		err = c.rejectStream(id, h2.ErrCodeFlowControl, nil)
 	case !s.upload.addData(content, f.StreamEnded()):
 		err = c.rejectStream(id, h2.ErrCodeProtocol, errContentLength)
@@ -204,19 +204,19 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 		padding := size - int64(len(content))
 		s.upload.returnWindow(padding)
 		if len(content) == 0 { // empty frames cost a token, to limit floods
-			return c.chargeAllowance(&c.frameAllowance, 1)
+			return c.chargeTokens(&c.frameTokens, 1)
 		}
-		c.frameAllowance.addTokens(1)
+		c.frameTokens.addTokens(1)
 		return nil
 	}
 
 	// The frame was discarded. That costs a token, unless it may belong to an upload that we have just reset.
 	c.returnConnWindow(size)
-	if c.freeDataFrames > 0 && len(content) > 0 {
-		c.freeDataFrames--
+	if c.expectedLateDataFrames > 0 && len(content) > 0 {
+		c.expectedLateDataFrames--
 		return err
 	}
-	return cmp.Or(err, c.chargeAllowance(&c.frameAllowance, 1))
+	return cmp.Or(err, c.chargeTokens(&c.frameTokens, 1))
 }
 
 func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
@@ -226,10 +226,10 @@ func (c *conn) receiveReset(f *h2.RSTStreamFrame) error {
 
 	s := c.streams[f.StreamID]
 	if s == nil {
-		return c.chargeAllowance(&c.frameAllowance, 1)
+		return c.chargeTokens(&c.frameTokens, 1)
 	}
 	s.abort(io.ErrUnexpectedEOF)
-	return c.chargeAllowance(&c.resetAllowance, 1)
+	return c.chargeTokens(&c.resetTokens, 1)
 }
 
 // receiveWindowUpdate enlarges the send window of a stream, or of the connection if the stream ID is 0.
@@ -237,31 +237,31 @@ func (c *conn) receiveWindowUpdate(f *h2.WindowUpdateFrame) error {
 	s := c.streams[f.StreamID]
 	switch {
 	case f.StreamID == 0:
-		c.outflow.window += int64(f.Increment)
-		if c.outflow.window > maxWindow {
+		c.sendScheduler.connWindow += int64(f.Increment)
+		if c.sendScheduler.connWindow > maxWindow {
 			return errFlowControl
 		}
 	case c.isIdleStream(f.StreamID):
 		return errProtocol
 	case s != nil:
-		s.windowDelta += int64(f.Increment)
-		if c.outflow.initialStreamWindow+s.windowDelta > maxWindow {
+		s.sendWindowDelta += int64(f.Increment)
+		if c.sendScheduler.initialStreamWindow+s.sendWindowDelta > maxWindow {
 			return c.rejectStream(s.id, h2.ErrCodeFlowControl, nil)
 		}
 	}
 
-	c.outflow.wakeNextSender()
+	c.sendScheduler.wakeNextSender()
 	return nil
 }
 
 func (c *conn) receiveSettings(f *h2.SettingsFrame) error {
-	if err := c.chargeAllowance(&c.frameAllowance, 1+f.NumSettings()); err != nil || f.IsAck() {
+	if err := c.chargeTokens(&c.frameTokens, 1+f.NumSettings()); err != nil || f.IsAck() {
 		return err
 	}
 	if err := f.ForeachSetting(c.applySetting); err != nil {
 		return err
 	}
-	c.outflow.wakeNextSender()
+	c.sendScheduler.wakeNextSender()
 	return c.framer.WriteSettingsAck()
 }
 
@@ -271,11 +271,11 @@ func (c *conn) applySetting(setting h2.Setting) error {
 		c.out.encoder.hpack.SetMaxDynamicTableSize(setting.Val) // it never grows beyond headerTableSize
 	case h2.SettingInitialWindowSize:
 		for _, s := range c.streams {
-			if int64(setting.Val)+s.windowDelta > maxWindow {
+			if int64(setting.Val)+s.sendWindowDelta > maxWindow {
 				return errFlowControl
 			}
 		}
-		c.outflow.initialStreamWindow = int64(setting.Val)
+		c.sendScheduler.initialStreamWindow = int64(setting.Val)
 	}
 	return setting.Valid()
 }

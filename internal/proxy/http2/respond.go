@@ -27,17 +27,17 @@ var errResponseLength = errors.New("the body of the response differs from its le
 
 // responsePart is the portion of a response that is available to send at one time.
 type responsePart struct {
-	head    *message.Response // nil if the header was already sent
-	content []byte            // at most blockSize bytes
-	trailer message.Header
-	last    bool
-	flush   bool // the next part is not ready
+	head       *message.Response // nil if the header was already sent
+	content    []byte            // at most blockSize bytes
+	trailer    message.Header
+	isLast     bool
+	needsFlush bool // the next part is not ready
 }
 
 // WriteInterim implements message.Responder.
 func (s *stream) WriteInterim(status int, h message.Header) {
 	interim := &message.Response{Status: status, Header: h}
-	_ = s.sendPart(responsePart{head: interim, flush: true}) // Respond reports any error
+	_ = s.sendPart(responsePart{head: interim, needsFlush: true}) // Respond reports any error
 }
 
 // Respond implements message.Responder. It returns only once the stream's last frame is written to the socket, even
@@ -49,7 +49,7 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 
 	switch {
 	case !message.HasBody(s.request.Method, r.Status):
-		err = s.sendPart(responsePart{head: r, last: true})
+		err = s.sendPart(responsePart{head: r, isLast: true})
 	case r.Body.Stream == nil:
 		sent, err = s.sendBytes(r)
 	default:
@@ -75,9 +75,9 @@ func (s *stream) closeConnAfterResponse(r *message.Response) (queued bool) {
 		return false
 	}
 
-	c.stopAccepting()
+	c.sendFinalGoAway()
 	s.queueHead(r, true)
-	c.out.flushSoon()
+	c.out.flushInBackground()
 	return true
 }
 
@@ -89,7 +89,7 @@ func (s *stream) delayReset() {
 
 	deadline := time.Now().Add(wire.SlowPathDelay)
 	for !s.isClosed() {
-		if !waitUntil(&s.changed, deadline) {
+		if !waitUntil(&s.stateChanged, deadline) {
 			return
 		}
 	}
@@ -99,10 +99,10 @@ func (s *stream) delayReset() {
 func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
 	part := responsePart{head: r}
 	unsent := r.Body.Bytes
-	for !part.last {
+	for !part.isLast {
 		n := min(len(unsent), blockSize)
 		part.content, unsent = unsent[:n], unsent[n:]
-		part.last = len(unsent) == 0
+		part.isLast = len(unsent) == 0
 		if err := s.sendPart(part); err != nil {
 			return sent, err
 		}
@@ -136,9 +136,9 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 		}
 
 		p.content = block[:n]
-		p.last = err == io.EOF
-		p.flush = err != nil || !src.Ready()
-		if p.last {
+		p.isLast = err == io.EOF
+		p.needsFlush = err != nil || !src.Ready()
+		if p.isLast {
 			p.trailer = src.Trailer()
 		}
 		if err := s.sendPart(p); err != nil {
@@ -159,26 +159,26 @@ func (s *stream) sendPart(p responsePart) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.outflow.activeSenders++
+	c.sendScheduler.activeSenders++
 	err := s.queuePart(p)
-	if p.flush || p.last || err != nil || !c.out.hasRoom() {
+	if p.needsFlush || p.isLast || err != nil || !c.out.hasRoom() {
 		yield := c.activeHandlers > 1 // other streams may have frames to add
-		err = cmp.Or(err, c.out.flush(s.queuedOffset, yield))
+		err = cmp.Or(err, c.out.flush(s.lastFrameEnd, yield))
 	}
-	c.outflow.activeSenders--
+	c.sendScheduler.activeSenders--
 	return err
 }
 
 // queuePart queues the header, the content and the trailer of p, and waits for the stream's turn before each. The
 // caller holds conn.mu, as for the rest of this file.
 func (s *stream) queuePart(p responsePart) error {
-	var wait turnWait
+	var wait sendWait
 	hasTrailer := slices.ContainsFunc(p.trailer, isValidResponseField)
-	endsWithoutTrailer := p.last && !hasTrailer
+	endsWithoutTrailer := p.isLast && !hasTrailer
 	// Each round queues one piece. The last piece of the response ends the stream, which sets s.responseQueued.
-	for p.head != nil || len(p.content) > 0 || (p.last && !s.responseQueued) {
+	for p.head != nil || len(p.content) > 0 || (p.isLast && !s.responseQueued) {
 		needsWindow := p.head == nil && len(p.content) > 0
-		if err := s.awaitTurn(needsWindow, &wait); err != nil {
+		if err := s.awaitTurnToSend(needsWindow, &wait); err != nil {
 			return err
 		}
 
@@ -191,7 +191,7 @@ func (s *stream) queuePart(p responsePart) error {
 			p.content = s.queueData(p.content, endsWithoutTrailer)
 		default:
 			s.conn.out.queueTrailer(s.id, p.trailer)
-			s.endTurn(true)
+			s.finishQueueing(true)
 		}
 	}
 	return s.err
@@ -200,13 +200,13 @@ func (s *stream) queuePart(p responsePart) error {
 // queueHead queues a response header. A final response refunds one reset token, and cancels any pending "100 Continue".
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
-		s.conn.resetAllowance.refundToken()
+		s.conn.resetTokens.refundToken()
 		if s.upload != nil {
 			s.upload.expectsContinue = false
 		}
 	}
 	s.conn.out.queueHeader(s.id, r.Status, r.Header, r.Body.Length, end)
-	s.endTurn(end)
+	s.finishQueueing(end)
 }
 
 // queueData queues as much content as the send windows allow, and returns the remainder.
@@ -214,28 +214,28 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	c := s.conn
 	n := int(min(int64(len(content)), max(s.sendWindow(), 0)))
 	content, rest = content[:n], content[n:]
-	s.windowDelta -= int64(n)
-	c.outflow.window -= int64(n)
+	s.sendWindowDelta -= int64(n)
+	c.sendScheduler.connWindow -= int64(n)
 	end = end && len(rest) == 0
 	// Sending data earns tokens for the client's WINDOW_UPDATE frames, unless the client forces tiny frames.
 	if n >= minUsefulWindow || len(rest) == 0 {
-		c.frameAllowance.addTokens(tokensPerDataFrame + n/bytesPerToken)
+		c.frameTokens.addTokens(tokensPerDataFrame + n/bytesPerToken)
 	}
 
 	for ; len(content) > maxDataPayload; content = content[maxDataPayload:] {
 		c.out.queueFrame(h2.FrameData, 0, s.id, content[:maxDataPayload])
 	}
 	c.out.queueFrame(h2.FrameData, flagIf(end, h2.FlagDataEndStream), s.id, content)
-	s.endTurn(end)
+	s.finishQueueing(end)
 	return rest
 }
 
-// endTurn records where the stream's frames end in the output, and wakes the next sender.
-func (s *stream) endTurn(endStream bool) {
-	s.queuedOffset = s.conn.out.queued
+// finishQueueing records where the stream's frames end in the output, and wakes the next sender.
+func (s *stream) finishQueueing(endStream bool) {
+	s.lastFrameEnd = s.conn.out.totalQueued
 	s.responseQueued = endStream
 	if endStream {
 		s.notifyChanged()
 	}
-	s.conn.outflow.wakeNextSender()
+	s.conn.sendScheduler.wakeNextSender()
 }

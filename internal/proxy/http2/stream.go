@@ -20,15 +20,15 @@ type stream struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 
-	changed          sync.Cond // wakes the goroutines that read the upload and that send the response
+	stateChanged     sync.Cond // wakes the goroutines that read the upload and that send the response
 	err              error     // why the stream was reset; nil until then
 	unaccountedBytes int       // share of conn.unaccountedBytes; 0 once charged to a budget
 	responseQueued   bool      // the whole response is queued
 
-	windowDelta   int64  // send window minus outflow.initialStreamWindow
-	needsWindow   bool   // the next frame carries body data
-	waitedForTurn bool   // the stream has blocked in awaitTurn
-	queuedOffset  uint64 // output offset at which the stream's last frame ends
+	sendWindowDelta int64  // send window minus outflow.initialStreamWindow
+	needsWindow     bool   // the next frame carries body data
+	hasWaitedToSend bool   // the stream has blocked in awaitTurnToSend
+	lastFrameEnd    uint64 // output offset at which the stream's last frame ends
 }
 
 var streamPool = sync.Pool{New: func() any { return new(stream) }}
@@ -42,15 +42,15 @@ var streamPool = sync.Pool{New: func() any { return new(stream) }}
 func (c *conn) acquireHandlerSlot() bool {
 	c.activeHandlers++
 	for c.activeHandlers > message.MaxStreams {
-		if c.fullSince.IsZero() {
-			c.fullSince = time.Now()
+		if c.handlersFullSince.IsZero() {
+			c.handlersFullSince = time.Now()
 		}
-		if !waitUntil(&c.capacityFreed, c.fullSince.Add(handlerSlotTimeout)) {
+		if !waitUntil(&c.capacityFreed, c.handlersFullSince.Add(handlerSlotTimeout)) {
 			c.activeHandlers--
 			return false
 		}
 	}
-	c.fullSince = time.Time{}
+	c.handlersFullSince = time.Time{}
 	return true
 }
 
@@ -59,20 +59,20 @@ func (s *stream) start(endStream bool) {
 	c := s.conn
 	r := &s.request
 	r.Conn = c.info
-	s.changed.L = &c.mu
+	s.stateChanged.L = &c.mu
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if !endStream {
 		s.upload = newUpload(s)
 		r.Body.Stream = s.upload
 	}
 
-	s.addUnaccounted(streamOverheadBytes + r.HeadSize())
+	s.addUnaccountedBytes(streamOverheadBytes + r.HeadSize())
 	c.streams[s.id] = s
 	c.server.workers.dispatch(s)
 }
 
-// addUnaccounted tracks memory that is not yet charged to a budget; see maxUnaccountedBytes.
-func (s *stream) addUnaccounted(size int) {
+// addUnaccountedBytes tracks memory that is not yet charged to a budget; see maxUnaccountedBytes.
+func (s *stream) addUnaccountedBytes(size int) {
 	s.unaccountedBytes += size
 	s.conn.unaccountedBytes += size
 }
@@ -89,7 +89,7 @@ func (s *stream) serve() {
 func (s *stream) MarkCounted() {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
-	s.addUnaccounted(-s.unaccountedBytes)
+	s.addUnaccountedBytes(-s.unaccountedBytes)
 	s.conn.capacityFreed.Signal()
 }
 
@@ -105,11 +105,11 @@ func (s *stream) release() {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (RFC 9113, section 8.1)
 	}
 	if s.err == nil && !s.upload.isComplete() {
-		c.freeDataFrames = allowanceBurst // the client keeps sending DATA until it sees the reset
+		c.expectedLateDataFrames = tokenBucketSize // the client keeps sending DATA until it sees the reset
 	}
 
 	s.reset(code, io.ErrClosedPipe)
-	s.addUnaccounted(-s.unaccountedBytes)
+	s.addUnaccountedBytes(-s.unaccountedBytes)
 	c.capacityFreed.Signal()
 	c.activeHandlers--
 	if c.activeHandlers == 0 {
@@ -118,7 +118,7 @@ func (s *stream) release() {
 	}
 
 	// Reuse the stream only if no timer or other goroutine can still refer to it.
-	if s.responseQueued && s.upload == nil && !s.waitedForTurn {
+	if s.responseQueued && s.upload == nil && !s.hasWaitedToSend {
 		*s = stream{request: message.Request{Header: s.request.Header.Reset()}}
 		streamPool.Put(s)
 	}
@@ -132,7 +132,7 @@ func (s *stream) isClosed() bool {
 
 // notifyChanged wakes the stream's waiters after a state change, and removes a closed stream from the connection.
 func (s *stream) notifyChanged() {
-	s.changed.Broadcast()
+	s.stateChanged.Broadcast()
 	if s.isClosed() {
 		delete(s.conn.streams, s.id)
 	}

@@ -15,17 +15,17 @@ import (
 type upload struct {
 	stream            *stream
 	content           byteQueue
-	inflow            inflow
+	receiveWindow     receiveWindow
 	remaining         int64 // bytes of Content-Length yet to arrive, or message.UnknownLength
 	endStreamReceived bool
 	expectsContinue   bool // the client waits for 100 Continue
-	deadline          time.Time
+	readDeadline      time.Time
 }
 
 func newUpload(s *stream) *upload {
 	return &upload{
 		stream:          s,
-		inflow:          inflow{available: s.conn.server.Window.StreamBytes},
+		receiveWindow:   receiveWindow{available: s.conn.server.Window.StreamBytes},
 		remaining:       s.request.Body.Length,
 		expectsContinue: s.request.Header.HasToken("Expect", "100-continue"),
 	}
@@ -46,7 +46,7 @@ func (u *upload) addData(content []byte, end bool) bool {
 
 	grown := u.content.write(content)
 	if u.stream.unaccountedBytes > 0 { // the request has not been charged to a memory budget yet
-		u.stream.addUnaccounted(grown)
+		u.stream.addUnaccountedBytes(grown)
 	}
 
 	u.endStreamReceived = end
@@ -58,12 +58,12 @@ func (u *upload) addData(content []byte, end bool) bool {
 func (u *upload) returnWindow(n int64) {
 	c := u.stream.conn
 	c.returnConnWindow(n)
-	u.inflow.freed += n
+	u.receiveWindow.freedBytes += n
 
 	// Skip the stream's WINDOW_UPDATE if its window already covers the rest of the body, with one frame to spare.
-	needsMoreWindow := u.remaining == message.UnknownLength || u.inflow.available-maxFrameSize < u.remaining
+	needsMoreWindow := u.remaining == message.UnknownLength || u.receiveWindow.available-maxFrameSize < u.remaining
 	if !u.endStreamReceived && needsMoreWindow {
-		c.sendWindowUpdate(u.stream.id, u.inflow.takeIncrement(maxFrameSize/4))
+		c.sendWindowUpdate(u.stream.id, u.receiveWindow.takeIncrement(maxFrameSize/4))
 	}
 }
 
@@ -100,11 +100,11 @@ func (u *upload) Read(p []byte) (n int, err error) {
 		u.expectsContinue = false
 		const endStream = false
 		c.out.queueHeader(s.id, http.StatusContinue, nil, message.UnknownLength, endStream)
-		c.out.flushSoon()
+		c.out.flushInBackground()
 	}
 
 	for !u.readyLocked() {
-		if !waitUntil(&s.changed, u.deadline) {
+		if !waitUntil(&s.stateChanged, u.readDeadline) {
 			return 0, os.ErrDeadlineExceeded
 		}
 	}
@@ -135,8 +135,8 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	if s.upload != nil {
-		s.upload.deadline = t
-		s.changed.Broadcast()
+		s.upload.readDeadline = t
+		s.stateChanged.Broadcast()
 	}
 	return nil
 }

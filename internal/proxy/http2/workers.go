@@ -14,7 +14,7 @@ const (
 // workerPool reuses goroutines, because growing a new goroutine's stack is a large part of a small request's cost.
 type workerPool struct {
 	mu              sync.Mutex
-	idle            []chan *stream // the last is used first, because its stack is still in the CPU cache
+	idleWorkers     []chan *stream // the last is used first, because its stack is still in the CPU cache
 	expiryScheduled bool           // a timer will call stopIdleWorkers
 	stopped         bool
 }
@@ -23,9 +23,9 @@ type workerPool struct {
 func (w *workerPool) dispatch(s *stream) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if last := len(w.idle) - 1; last >= 0 {
-		w.idle[last] <- s
-		w.idle = w.idle[:last]
+	if last := len(w.idleWorkers) - 1; last >= 0 {
+		w.idleWorkers[last] <- s
+		w.idleWorkers = w.idleWorkers[:last]
 		return
 	}
 	go w.runWorker(s)
@@ -46,11 +46,11 @@ func (w *workerPool) runWorker(s *stream) {
 func (w *workerPool) parkWorker(next chan *stream) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.stopped || len(w.idle) == maxIdleWorkers {
+	if w.stopped || len(w.idleWorkers) == maxIdleWorkers {
 		return false
 	}
 
-	w.idle = append(w.idle, next)
+	w.idleWorkers = append(w.idleWorkers, next)
 	if !w.expiryScheduled {
 		w.expiryScheduled = true
 		time.AfterFunc(workerIdleTimeout, w.stopIdleWorkers)
@@ -61,10 +61,10 @@ func (w *workerPool) parkWorker(next chan *stream) bool {
 func (w *workerPool) stopIdleWorkers() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, next := range w.idle {
+	for _, next := range w.idleWorkers {
 		close(next)
 	}
-	w.idle = nil
+	w.idleWorkers = nil
 	w.expiryScheduled = false
 }
 
