@@ -61,7 +61,7 @@ func (b *bodyReader) Read(p []byte) (n int, err error) {
 	case b.remaining == 0 && !b.chunked:
 		b.err = io.EOF
 	case err != nil:
-		b.err = noEOF(err)
+		b.err = eofAsUnexpected(err)
 	case b.remaining == 0 && b.Ready(): // look at the next chunk now, to return io.EOF if the body ends here
 		b.err = b.readChunkHeader()
 	}
@@ -93,7 +93,7 @@ func (b *bodyReader) readChunkHeader() error {
 	if b.inChunk {
 		end, err := b.r.Peek(2)
 		if err != nil {
-			return noEOF(err)
+			return eofAsUnexpected(err)
 		}
 		if string(end) != "\r\n" {
 			return message.ErrAmbiguousFraming
@@ -103,7 +103,7 @@ func (b *bodyReader) readChunkHeader() error {
 
 	raw, err := b.r.ReadSlice('\n')
 	if err != nil && err != bufio.ErrBufferFull { // a line that overflows the buffer lacks CRLF, and is rejected below
-		return noEOF(err)
+		return eofAsUnexpected(err)
 	}
 
 	line, crlf := strings.CutSuffix(message.UnsafeString(raw), "\r\n")
@@ -115,7 +115,7 @@ func (b *bodyReader) readChunkHeader() error {
 	size, ok := message.ParseNumber(digits, 16)
 	// A size has at most 16 hex digits. Anything beyond that counts against the limit for extensions.
 	b.extensionBytes += max(0, len(line)-16)
-	wellFormed := crlf && ok && len(digits) <= 16 && isFieldValue(extension)
+	wellFormed := crlf && ok && len(digits) <= 16 && isValidFieldValue(extension)
 	tooLong := len(raw) >= maxChunkLineBytes || b.extensionBytes > maxExtensionBytes
 	if !wellFormed || tooLong {
 		return message.ErrAmbiguousFraming
@@ -228,7 +228,7 @@ func appendFields(b []byte, h message.Header) []byte {
 		}
 
 		b = appendField(b, f.Name, f.Value)
-		if !isFieldValue(f.Value) {
+		if !isValidFieldValue(f.Value) {
 			value := b[len(b)-2-len(f.Value) : len(b)-2] // the copy that was just appended, without its CRLF
 			for i, c := range value {
 				if c < ' ' || c == 0x7f {

@@ -14,8 +14,8 @@ func TestEveryByteIsCheckedAtEveryPlaceOfANameOrValue(t *testing.T) {
 				b := bytes.Repeat([]byte("a"), length)
 				b[at] = byte(c)
 				if s := string(b); isToken(s) != httpguts.ValidHeaderFieldName(s) ||
-					isFieldValue(s) != httpguts.ValidHeaderFieldValue(s) {
-					t.Fatalf("%q: a token: %t, a text: %t", s, isToken(s), isFieldValue(s))
+					isValidFieldValue(s) != httpguts.ValidHeaderFieldValue(s) {
+					t.Fatalf("%q: a token: %t, a text: %t", s, isToken(s), isValidFieldValue(s))
 				}
 			}
 		}

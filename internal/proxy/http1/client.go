@@ -35,13 +35,13 @@ type roundTrip struct {
 	client           *Client
 	conn             *backendConn // nil once the response has been read
 	upload           *upload      // nil unless the request has a Stream
-	reusable         bool         // the connection may be kept after the response
+	connReusable     bool         // the connection may be kept after the response
 	sawMalformedLine bool         // the response had a malformed line
-	out              []byte       // the encoded request, except for a streamed body
+	encodedRequest   []byte       // the encoded request, except for a streamed body
 	in               *bufio.Reader
 	head             headBuffer
 	bodyReader
-	scratch [1]byte
+	peekBuf [1]byte
 }
 
 var roundTripPool = sync.Pool{New: func() any { return &roundTrip{in: bufio.NewReaderSize(nil, smallBlockSize)} }}
@@ -53,9 +53,9 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	x.client = c
 	x.sawMalformedLine = false
 
-	x.out, err = appendRequest(x.out, req)
+	x.encodedRequest, err = appendRequest(x.encodedRequest, req)
 	if err == nil {
-		idleConn := c.idle.get(x.scratch[:])
+		idleConn := c.idle.get(x.peekBuf[:])
 		err = x.sendRequest(ctx, req, idleConn)
 	}
 	if err == nil {
@@ -86,9 +86,9 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 	var err error
 	plaintext := x.conn.Conn == net.Conn(x.conn.socket)
 	if req.Body.Stream == nil && plaintext && idleConn != nil {
-		x.conn.socket.WriteOnNextRead(x.out) // the Peek below sends the request, which saves a system call
+		x.conn.socket.WriteOnNextRead(x.encodedRequest) // the Peek below sends the request, which saves a system call
 	} else {
-		_, err = x.conn.Write(x.out)
+		_, err = x.conn.Write(x.encodedRequest)
 		if err == nil && req.Body.Stream != nil {
 			x.upload = startUpload(x.conn, req.Body)
 		}
@@ -103,7 +103,7 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 		x.upload = nil
 		return x.sendRequest(ctx, req, nil)
 	}
-	return x.upload.rootCause(err) // works on a nil upload too
+	return x.upload.preferUploadError(err) // works on a nil upload too
 }
 
 var errUnsafeRequestLine = errors.New("the request line or the host has spaces or control characters")
@@ -124,7 +124,7 @@ func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 
 	b = appendField(b, "Host", r.Host)
 	for _, f := range r.Header {
-		if !isToken(f.Name) || !isFieldValue(f.Value) {
+		if !isToken(f.Name) || !isValidFieldValue(f.Value) {
 			return b, fmt.Errorf("header %q has control characters", f.Name)
 		}
 		if !message.IsFramingHeader(f.Name) && !f.Is("Host") {
@@ -160,8 +160,8 @@ func (x *roundTrip) releaseConn(bodyComplete bool) {
 	}
 
 	stillOpen := c.socket.UnwatchContext()
-	responseClean := bodyComplete && x.reusable && x.in.Buffered() == 0
-	keep := stillOpen && responseClean && x.upload.awaitSuccess()
+	responseClean := bodyComplete && x.connReusable && x.in.Buffered() == 0
+	keep := stillOpen && responseClean && x.upload.awaitFullySent()
 
 	x.conn = nil
 	if keep {
@@ -182,9 +182,9 @@ func (x *roundTrip) Close() error {
 	x.in.Reset(nil)
 	x.client = nil
 	x.upload = nil
-	x.out = x.out[:0]
-	if cap(x.out) > blockSize {
-		x.out = nil
+	x.encodedRequest = x.encodedRequest[:0]
+	if cap(x.encodedRequest) > blockSize {
+		x.encodedRequest = nil
 	}
 
 	roundTripPool.Put(x)

@@ -17,10 +17,10 @@ type disconnectWatcher struct {
 	cancel context.CancelFunc
 	conn   *conn
 
-	mu            sync.Mutex
-	doneRequested bool
-	readAllowed   bool
-	readDone      chan struct{} // closed when the background read returns; nil if none was started
+	mu          sync.Mutex
+	doneCalled  bool
+	readAllowed bool
+	readDone    chan struct{} // closed when the background read returns; nil if none was started
 }
 
 func (w *disconnectWatcher) init(parent context.Context, c *conn) {
@@ -32,8 +32,8 @@ func (w *disconnectWatcher) init(parent context.Context, c *conn) {
 func (w *disconnectWatcher) Done() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.doneRequested = true
-	w.startIfNeeded()
+	w.doneCalled = true
+	w.startReadIfNeeded()
 	return w.Context.Done()
 }
 
@@ -42,12 +42,12 @@ func (w *disconnectWatcher) allowRead() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.readAllowed = true
-	w.startIfNeeded()
+	w.startReadIfNeeded()
 }
 
-// startIfNeeded starts the background read once it is both requested and allowed. The caller holds w.mu.
-func (w *disconnectWatcher) startIfNeeded() {
-	if !w.doneRequested || !w.readAllowed || w.readDone != nil {
+// startReadIfNeeded starts the background read once it is both requested and allowed. The caller holds w.mu.
+func (w *disconnectWatcher) startReadIfNeeded() {
+	if !w.doneCalled || !w.readAllowed || w.readDone != nil {
 		return
 	}
 
@@ -74,7 +74,7 @@ func (w *disconnectWatcher) stop() {
 		<-w.readDone
 	}
 
-	w.doneRequested = false
+	w.doneCalled = false
 	w.readAllowed = false
 	w.readDone = nil
 }

@@ -63,7 +63,7 @@ func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err erro
 		h.text = append(h.text, part...)
 	}
 	if err != nil {
-		return "", false, noEOF(err)
+		return "", false, eofAsUnexpected(err)
 	}
 
 	line, crlf = strings.CutSuffix(message.UnsafeString(h.text[start:len(h.text)-1]), "\r")
@@ -105,7 +105,7 @@ func (h *headBuffer) skipIndent(r *bufio.Reader) (indented bool, err error) {
 	for ; h.remaining > 0; h.remaining-- {
 		next, err := r.Peek(1)
 		if err != nil || (next[0] != ' ' && next[0] != '\t') {
-			return indented, noEOF(err)
+			return indented, eofAsUnexpected(err)
 		}
 		_, _ = r.Discard(1) // cannot fail after Peek
 		indented = true
@@ -113,8 +113,8 @@ func (h *headBuffer) skipIndent(r *bufio.Reader) (indented bool, err error) {
 	return indented, errHeaderTooLarge
 }
 
-// noEOF converts io.EOF to io.ErrUnexpectedEOF, for reads in the middle of a message.
-func noEOF(err error) error {
+// eofAsUnexpected converts io.EOF to io.ErrUnexpectedEOF, for reads in the middle of a message.
+func eofAsUnexpected(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}
@@ -133,7 +133,7 @@ func parseField(line string) (f message.Field, ok bool) {
 	if n := len(f.Value); n > 0 && (f.Value[0] == ' ' || f.Value[n-1] == ' ') { // Trim is slow and rarely needed
 		f.Value = strings.Trim(f.Value, " ")
 	}
-	return f, isToken(f.Name) && isFieldValue(f.Value)
+	return f, isToken(f.Name) && isValidFieldValue(f.Value)
 }
 
 func trimWhitespace(value string) string {
@@ -166,8 +166,8 @@ func isToken(s string) bool {
 	return s != ""
 }
 
-// isFieldValue reports whether a value is free of control characters other than the tab.
-func isFieldValue(s string) bool {
+// isValidFieldValue reports whether a value is free of control characters other than the tab.
+func isValidFieldValue(s string) bool {
 	// noControlBytes tests eight bytes at once. A byte's high bit turns on if subtracting a space underflows, or if the
 	// byte is DEL: the XOR makes DEL zero, and subtracting one underflows. "&^ word" ignores non-ASCII bytes.
 	noControlBytes := func(eight string) bool {

@@ -13,7 +13,7 @@ func TestEveryByteIsJudgedAtEveryPlaceOfAValue(t *testing.T) {
 			for c := range 256 {
 				value := []byte(strings.Repeat(filler, 17))
 				value[place] = byte(c)
-				if got := isFieldValue(string(value)); got != httpguts.ValidHeaderFieldValue(string(value)) {
+				if got := isValidFieldValue(string(value)); got != httpguts.ValidHeaderFieldValue(string(value)) {
 					t.Errorf("%q is text: %t", value, got)
 				}
 			}

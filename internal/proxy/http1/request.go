@@ -244,7 +244,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 
 	n, err := x.body.Read(p)
 	if err == io.EOF && x.bodyState.CompareAndSwap(bodyReading, bodyDone) {
-		x.conn.watcher.allowRead()
+		x.conn.disconnectWatcher.allowRead()
 	} else if err == message.ErrAmbiguousFraming || err == errHeaderTooLarge {
 		x.conn.server.Rejections.Inc(rejectReasonForError(err))
 	}

@@ -57,7 +57,7 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	chunked := unknownLength && x.request.Protocol == http11
 	closeRequested := x.closeAfterResponse || res.CloseConn || x.conn.server.Draining()
 	bodyEndsAtClose := unknownLength && !chunked
-	x.closeAfterResponse = closeRequested || bodyEndsAtClose || bodyWithheld || !x.canFindNextRequest()
+	x.closeAfterResponse = closeRequested || bodyEndsAtClose || bodyWithheld || !x.canReachEndOfBody()
 
 	// A small response fits into the exchange's own buffer. A larger one borrows a block.
 	out := x.out[:0]
@@ -82,9 +82,9 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// canFindNextRequest reports whether the request body was read completely, or is unread and small enough to discard.
+// canReachEndOfBody reports whether the request body was read completely, or is unread and small enough to discard.
 // The remainder of a partly read body must never be parsed as a request.
-func (x *exchange) canFindNextRequest() bool {
+func (x *exchange) canReachEndOfBody() bool {
 	length := x.request.Body.Length
 	discardable := 0 < length && length <= maxDiscardBytes
 	return x.bodyState.Load() == bodyDone || (discardable && x.bodyState.Load() == bodyUnread)
@@ -117,7 +117,7 @@ func (x *exchange) appendHead(b []byte, r *message.Response, chunked bool) []byt
 }
 
 func appendStatusLine(b []byte, status int, reason string) []byte {
-	if reason == "" || !isFieldValue(reason) {
+	if reason == "" || !isValidFieldValue(reason) {
 		reason = http.StatusText(status)
 	}
 
@@ -135,7 +135,7 @@ func (x *exchange) switchProtocols(r *message.Response) error {
 	}
 
 	c := x.conn
-	c.watcher.stop()
+	c.disconnectWatcher.stop()
 
 	out := appendStatusLine(x.out[:0], r.Status, r.Reason)
 	out = appendFields(out, r.Header)

@@ -16,7 +16,7 @@ func (x *roundTrip) readResponse(req *message.Request, res *message.Response) er
 	for range message.MaxInterimResponses + 1 {
 		protocol, err := x.readHead(res)
 		if err != nil {
-			return x.upload.rootCause(err)
+			return x.upload.preferUploadError(err)
 		}
 
 		length, chunked, ok := parseFraming(protocol, res.Header)
@@ -49,7 +49,7 @@ func (x *roundTrip) readHead(res *message.Response) (protocol string, err error)
 	status, ok := message.ParseNumber(code, 10)
 	validVersion := protocol == http11 || protocol == http10
 	validStatus := ok && len(code) == 3 && status >= 100
-	if !validVersion || !validStatus || !isFieldValue(reason) {
+	if !validVersion || !validStatus || !isValidFieldValue(reason) {
 		return "", errMalformed
 	}
 
@@ -86,7 +86,7 @@ func mayAffectFraming(line string) bool {
 	}, strings.ToUpper(name))
 
 	resemblesFraming := strings.HasPrefix(letters, "CONTENTLENGTH") || strings.HasPrefix(letters, "TRANSFERENCODING")
-	return line[0] <= ' ' || !isFieldValue(line) || resemblesFraming
+	return line[0] <= ' ' || !isValidFieldValue(line) || resemblesFraming
 }
 
 // parseFraming returns a response's Content-Length and whether it is chunked. ok is false if the header is ambiguous.
@@ -123,7 +123,7 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 	}
 
 	conflictingFraming := chunked && length >= 0
-	x.reusable = !req.CloseConn && !x.sawMalformedLine && isKeepAlive(protocol, res.Header) && !conflictingFraming
+	x.connReusable = !req.CloseConn && !x.sawMalformedLine && isKeepAlive(protocol, res.Header) && !conflictingFraming
 	if chunked {
 		length = message.UnknownLength
 	}
@@ -132,12 +132,12 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 	res.Body = message.Body{Length: length, Stream: x}
 	if !message.HasBody(req.Method, res.Status) {
 		// A backend that declares a body for a 204 response is likely to send one, too.
-		x.reusable = x.reusable && (res.Status != http.StatusNoContent || (length <= 0 && !chunked))
+		x.connReusable = x.connReusable && (res.Status != http.StatusNoContent || (length <= 0 && !chunked))
 		length = 0
 		chunked = false
 	}
 
-	x.reusable = x.reusable && (chunked || length >= 0) // any other body ends only when the connection closes
+	x.connReusable = x.connReusable && (chunked || length >= 0) // any other body ends only when the connection closes
 	x.reset(x.in, length, chunked)
 	if length == 0 {
 		x.releaseConn(true) // there is no body, so the response is already complete
@@ -146,7 +146,7 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 
 // openTunnel handles a 101 response by handing the backend connection to the caller as res.Tunnel.
 func (x *roundTrip) openTunnel(req *message.Request, res *message.Response) error {
-	if !res.AcceptUpgrade(req) || !x.upload.awaitSuccess() {
+	if !res.AcceptUpgrade(req) || !x.upload.awaitFullySent() {
 		return message.ErrUnexpectedUpgrade
 	}
 
@@ -156,7 +156,7 @@ func (x *roundTrip) openTunnel(req *message.Request, res *message.Response) erro
 	res.Tunnel = wire.WithPrefix(x.conn.Conn, bytes.Clone(buffered))
 
 	// The body is empty. It exists only so that closing it closes the backend connection.
-	x.reusable = false
+	x.connReusable = false
 	x.reset(x.in, 0, false)
 	res.Body = message.Body{Stream: x}
 	return nil

@@ -32,14 +32,14 @@ type Server struct {
 // conn is an HTTP/1.x connection from a client.
 type conn struct {
 	net.Conn
-	server        *Server
-	info          *message.Conn
-	ctx           context.Context
-	onClosed      func()
-	state         atomic.Int32
-	watcher       disconnectWatcher
-	peekedByte    [1]byte // first byte of the next request, read ahead by peekByte
-	hasPeekedByte bool    // peekedByte has not been consumed yet
+	server            *Server
+	info              *message.Conn
+	ctx               context.Context
+	onClosed          func()
+	state             atomic.Int32
+	disconnectWatcher disconnectWatcher
+	peekedByte        [1]byte // first byte of the next request, read ahead by peekByte
+	hasPeekedByte     bool    // peekedByte has not been consumed yet
 
 	// needsHeaderDeadline makes the next read start the header timeout. Most headers are already buffered completely,
 	// and so never need a deadline.
@@ -115,7 +115,7 @@ var exchangePool = sync.Pool{New: func() any { return &exchange{in: bufio.NewRea
 // returns early and another goroutine takes over. Cancelling ctx cancels the requests.
 func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn, onClosed func()) {
 	c := &conn{Conn: socket, server: s, info: info, ctx: ctx, onClosed: onClosed}
-	c.watcher.init(ctx, c)
+	c.disconnectWatcher.init(ctx, c)
 	s.Add(c)
 	c.serve(cmp.Or(s.ReadHeaderTimeout, s.IOTimeout))
 }
@@ -130,18 +130,18 @@ func (c *conn) serve(timeout time.Duration) {
 			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
 		}
 		if keepOpen {
-			// serveBurst has already waited for the first part of the idle timeout.
+			// serveConsecutiveRequests has already waited for the first part of the idle timeout.
 			go c.serve(c.server.IdleTimeout - c.server.bufferHoldTimeout())
 			return
 		}
 
-		c.watcher.cancel()
+		c.disconnectWatcher.cancel()
 		c.Close()
 		c.server.Remove(c)
 		c.onClosed()
 	}()
 
-	keepOpen = c.awaitFirstByte(timeout) && c.serveBurst()
+	keepOpen = c.awaitFirstByte(timeout) && c.serveConsecutiveRequests()
 }
 
 // bufferHoldTimeout returns how long an idle connection keeps its buffers before returning them to the pool.
@@ -155,8 +155,8 @@ func (c *conn) awaitFirstByte(timeout time.Duration) bool {
 	return c.peekByte() == nil
 }
 
-// serveBurst serves requests as long as they follow each other closely. It reports whether the connection stays open.
-func (c *conn) serveBurst() (open bool) {
+// serveConsecutiveRequests serves requests as long as they follow each other closely. It reports whether the connection stays open.
+func (c *conn) serveConsecutiveRequests() (open bool) {
 	x := exchangePool.Get().(*exchange)
 	x.conn = c
 	x.in.Reset(c)
@@ -229,11 +229,11 @@ func (x *exchange) serveRequest() bool {
 	// Without a body the Handler never reads the connection, so the disconnect watcher may read it right away.
 	if x.request.Body.Stream == nil {
 		x.bodyState.Store(bodyDone)
-		c.watcher.allowRead()
+		c.disconnectWatcher.allowRead()
 	}
 
-	c.server.Handler.Serve(&c.watcher, &x.request, x)
-	c.watcher.stop()
+	c.server.Handler.Serve(&c.disconnectWatcher, &x.request, x)
+	c.disconnectWatcher.stop()
 
 	switch {
 	case !x.responseSent:

@@ -15,7 +15,7 @@ import (
 type upload struct {
 	message.Stream
 	resumeReadTimeout func() // starts the response timeout
-	drained           atomic.Bool
+	bodyFullyRead     atomic.Bool
 	done              chan struct{}
 	readErr           error // readErr and err are set before done is closed
 	err               error
@@ -52,7 +52,7 @@ func startUpload(c *backendConn, b message.Body) *upload {
 func (u *upload) Read(p []byte) (int, error) {
 	n, err := u.Stream.Read(p)
 	if err == io.EOF {
-		u.drained.Store(true)
+		u.bodyFullyRead.Store(true)
 	} else {
 		u.readErr = err
 	}
@@ -66,13 +66,13 @@ func (u *upload) onResponseStarted() {
 	}
 }
 
-// awaitSuccess reports whether the whole request was sent. If only the last write is outstanding it waits briefly,
+// awaitFullySent reports whether the whole request was sent. If only the last write is outstanding it waits briefly,
 // because the response can arrive before that write returns.
-func (u *upload) awaitSuccess() bool {
+func (u *upload) awaitFullySent() bool {
 	if u == nil {
 		return true
 	}
-	if !u.drained.Load() {
+	if !u.bodyFullyRead.Load() {
 		return false
 	}
 
@@ -84,9 +84,9 @@ func (u *upload) awaitSuccess() bool {
 	}
 }
 
-// rootCause explains an error in reading the response. It returns the upload's error if the upload has already failed,
+// preferUploadError explains an error in reading the response. It returns the upload's error if the upload has already failed,
 // and err otherwise.
-func (u *upload) rootCause(err error) error {
+func (u *upload) preferUploadError(err error) error {
 	if u == nil || err == nil {
 		return err
 	}
