@@ -25,22 +25,22 @@ type BackendConn struct {
 	// are still read.
 	IgnoreCloseOnWrite bool
 
-	epoch           time.Time
-	lastActiveAt    atomic.Int64 // end of the last write or pause, relative to epoch
-	pauseCount      atomic.Int32
-	nonBlockingRead bool
-	quickAckAt      int64         // lastActiveAt at the last TCP_QUICKACK, so that it is set once per write
-	readDeadlineAt  time.Duration // current read deadline, relative to epoch
+	createdAt         time.Time
+	lastActiveAt      atomic.Int64 // end of the last write or pause, relative to epoch
+	readTimeoutPauses atomic.Int32
+	nonBlockingRead   bool
+	quickAckSetFor    int64         // lastActiveAt at the last TCP_QUICKACK, so that it is set once per write
+	readDeadlineAt    time.Duration // current read deadline, relative to epoch
 
-	pendingCtx context.Context // not yet watched; see WatchContext
-	unwatch    func() bool
+	ctxToWatch      context.Context // not yet watched; see WatchContext
+	stopWatchingCtx func() bool
 }
 
 // NewBackendConn wraps a TCP connection. The backend may send nothing for up to readTimeout, and accept no data for up
 // to writeTimeout.
 func NewBackendConn(c net.Conn, readTimeout, writeTimeout time.Duration) (*BackendConn, error) {
 	conn, err := New(c, writeTimeout)
-	return &BackendConn{Conn: conn, ReadTimeout: readTimeout, AckTimeout: time.Minute, epoch: time.Now()}, err
+	return &BackendConn{Conn: conn, ReadTimeout: readTimeout, AckTimeout: time.Minute, createdAt: time.Now()}, err
 }
 
 // Read implements net.Conn. It fails once the connection has been inactive for ReadTimeout. While it blocks, it also
@@ -51,7 +51,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	}
 
 	// All times below are relative to b.epoch. A deferred write is sent by this Read, and counts as activity.
-	now := time.Since(b.epoch)
+	now := time.Since(b.createdAt)
 	if len(b.deferredWrite) > 0 {
 		b.lastActiveAt.Store(int64(now))
 	}
@@ -61,19 +61,19 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 	for {
 		// Wake up for the earliest of the read timeout, the liveness check, and the time to start watching the context.
 		wakeAt := min(timeoutAt, peer.nextCheckAt)
-		if b.pendingCtx != nil {
+		if b.ctxToWatch != nil {
 			watchAt := time.Duration(b.lastActiveAt.Load()) + SlowPathDelay
 			if watchAt > now {
 				wakeAt = min(wakeAt, watchAt)
 			} else {
-				b.startWatching()
+				b.startWatchingCtx()
 			}
 		}
 
 		// Setting a deadline has a cost, so keep the old one unless it is too late or about to expire. Waking early only
 		// repeats the loop.
 		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt {
-			if err := b.SetReadDeadline(b.epoch.Add(wakeAt)); err != nil {
+			if err := b.SetReadDeadline(b.createdAt.Add(wakeAt)); err != nil {
 				return 0, err
 			}
 			b.readDeadlineAt = wakeAt
@@ -88,8 +88,8 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 		}
 
 		// The deadline has fired. It is a real timeout only if no pause or write has extended the wait meanwhile.
-		now = time.Since(b.epoch)
-		if b.pauseCount.Load() > 0 {
+		now = time.Since(b.createdAt)
+		if b.readTimeoutPauses.Load() > 0 {
 			timeoutAt = now + b.ReadTimeout
 		} else {
 			timeoutAt = max(timeoutAt, time.Duration(b.lastActiveAt.Load())+b.ReadTimeout)
@@ -110,8 +110,8 @@ const largeReadSize = 8 << 10
 // enableQuickAck disables delayed ACKs until the next request. Linux delays ACKs on request-response connections. A
 // backend that uses BBR mistakes the delay for a slow path, and paces its responses down to a few MB/s.
 func (b *BackendConn) enableQuickAck() {
-	if activeAt := b.lastActiveAt.Load(); activeAt != b.quickAckAt {
-		b.quickAckAt = activeAt
+	if activeAt := b.lastActiveAt.Load(); activeAt != b.quickAckSetFor {
+		b.quickAckSetFor = activeAt
 		_ = b.raw.Control(func(fd uintptr) { // the next Read reports any error
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1)
 		})
@@ -120,7 +120,7 @@ func (b *BackendConn) enableQuickAck() {
 
 func (b *BackendConn) Write(p []byte) (int, error) {
 	n, err := b.Conn.Write(p)
-	b.lastActiveAt.Store(int64(time.Since(b.epoch)))
+	b.lastActiveAt.Store(int64(time.Since(b.createdAt)))
 	if b.IgnoreCloseOnWrite && (errors.Is(err, unix.EPIPE) || errors.Is(err, unix.ECONNRESET)) {
 		return len(p), nil
 	}
@@ -133,12 +133,12 @@ func (b *BackendConn) WriteOnNextRead(request []byte) { b.deferredWrite = reques
 
 // PauseReadTimeout suspends the read timeout until ResumeReadTimeout. A backend may send nothing while it waits for the
 // rest of a request.
-func (b *BackendConn) PauseReadTimeout() { b.pauseCount.Add(1) }
+func (b *BackendConn) PauseReadTimeout() { b.readTimeoutPauses.Add(1) }
 
 // ResumeReadTimeout undoes one call of PauseReadTimeout.
 func (b *BackendConn) ResumeReadTimeout() {
-	b.lastActiveAt.Store(int64(time.Since(b.epoch)))
-	b.pauseCount.Add(-1)
+	b.lastActiveAt.Store(int64(time.Since(b.createdAt)))
+	b.readTimeoutPauses.Add(-1)
 }
 
 // WatchContext closes the connection if ctx ends before UnwatchContext is called. If ctx has a deadline, watching
@@ -146,22 +146,22 @@ func (b *BackendConn) ResumeReadTimeout() {
 //
 // Only the reading goroutine may call WatchContext and UnwatchContext.
 func (b *BackendConn) WatchContext(ctx context.Context) {
-	b.pendingCtx = ctx
+	b.ctxToWatch = ctx
 	if _, hasDeadline := ctx.Deadline(); hasDeadline {
-		b.startWatching()
+		b.startWatchingCtx()
 	}
 }
 
-func (b *BackendConn) startWatching() {
-	b.unwatch = context.AfterFunc(b.pendingCtx, func() { b.Close() })
-	b.pendingCtx = nil
+func (b *BackendConn) startWatchingCtx() {
+	b.stopWatchingCtx = context.AfterFunc(b.ctxToWatch, func() { b.Close() })
+	b.ctxToWatch = nil
 }
 
 // UnwatchContext undoes WatchContext, and reports whether the connection is still open.
 func (b *BackendConn) UnwatchContext() bool {
-	open := b.unwatch == nil || b.unwatch()
-	b.pendingCtx = nil
-	b.unwatch = nil
+	open := b.stopWatchingCtx == nil || b.stopWatchingCtx()
+	b.ctxToWatch = nil
+	b.stopWatchingCtx = nil
 	return open
 }
 

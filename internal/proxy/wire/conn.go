@@ -27,9 +27,9 @@ type Conn struct {
 	writeTimeout     time.Duration
 	hasWriteDeadline atomic.Bool // the caller has set a write deadline, which overrides writeTimeout
 
-	in, out       ioState
-	deferredWrite []byte           // sent at the start of the next Read
-	recvOnce      func(fd uintptr) // calls tryRecv; stored, like ioState.trySyscall, to avoid an allocation
+	readState, writeState ioState
+	deferredWrite         []byte           // sent at the start of the next Read
+	tryRecvOnce           func(fd uintptr) // calls tryRecv; stored, like ioState.trySyscall, to avoid an allocation
 }
 
 // ioState is the state of one Read or Write. It lives in the Conn because a local variable would escape to the heap on
@@ -39,7 +39,7 @@ type ioState struct {
 	buf        []byte
 	n          int
 	errno      syscall.Errno
-	waited     bool
+	hasBlocked bool
 	trySyscall func(fd uintptr) (done bool)
 }
 
@@ -55,9 +55,9 @@ func New(c net.Conn, writeTimeout time.Duration) (*Conn, error) {
 	}
 
 	w := &Conn{Conn: c, raw: raw, writeTimeout: writeTimeout}
-	w.in.trySyscall = w.tryRecv
-	w.out.trySyscall = w.trySend
-	w.recvOnce = func(fd uintptr) { w.tryRecv(fd) }
+	w.readState.trySyscall = w.tryRecv
+	w.writeState.trySyscall = w.trySend
+	w.tryRecvOnce = func(fd uintptr) { w.tryRecv(fd) }
 	return w, nil
 }
 
@@ -71,7 +71,7 @@ func (c *Conn) Read(p []byte) (int, error) { return c.read(p, readBlocking) }
 
 // read sends any deferred write, then reads into p. With noWait it returns os.ErrDeadlineExceeded instead of blocking.
 func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
-	t := &c.in
+	t := &c.readState
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -82,7 +82,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 	// Both calls run tryRecv, which leaves its result in t.n and t.errno. Control runs it just once.
 	t.buf = p
 	if noWait {
-		err = c.raw.Control(c.recvOnce)
+		err = c.raw.Control(c.tryRecvOnce)
 	} else {
 		err = c.raw.Read(t.trySyscall)
 	}
@@ -116,7 +116,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 
 // tryRecv is the syscall.RawConn callback for reading. It returns false to wait until the socket is readable.
 func (c *Conn) tryRecv(fd uintptr) (done bool) {
-	t := &c.in
+	t := &c.readState
 	if len(c.deferredWrite) > 0 {
 		return c.trySendDeferred(fd)
 	}
@@ -135,14 +135,14 @@ func (c *Conn) trySendDeferred(fd uintptr) (incomplete bool) {
 
 // Write sends p, and fails if the peer accepts no data for writeTimeout.
 func (c *Conn) Write(p []byte) (int, error) {
-	t := &c.out
+	t := &c.writeState
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	// raw.Write runs trySend, which consumes t.buf and sets t.errno and t.waited.
 	t.buf = p
 	t.errno = 0
-	t.waited = false
+	t.hasBlocked = false
 	err := c.raw.Write(t.trySyscall)
 	n := len(p) - len(t.buf)
 	t.buf = nil
@@ -151,7 +151,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 		err = c.opError("write", t.errno)
 	}
 	// trySend has set a deadline for its wait. Clear it, or it would fail a later Write.
-	if err == nil && t.waited && !c.hasWriteDeadline.Load() {
+	if err == nil && t.hasBlocked && !c.hasWriteDeadline.Load() {
 		err = c.Conn.SetWriteDeadline(time.Time{})
 	}
 	return n, err
@@ -160,13 +160,13 @@ func (c *Conn) Write(p []byte) (int, error) {
 // trySend is the syscall.RawConn callback for writing. It sets the write deadline only when it has to wait, which most
 // writes never do.
 func (c *Conn) trySend(fd uintptr) (done bool) {
-	t := &c.out
+	t := &c.writeState
 	for progress := false; len(t.buf) > 0; progress = true {
 		n, errno := socketSyscall(unix.SYS_SENDTO, fd, t.buf, unix.MSG_NOSIGNAL)
 		if errno == unix.EAGAIN {
 			// The socket is full. Start the timeout on the first wait, and restart it if the peer has accepted data since.
-			if (progress || !t.waited) && !c.hasWriteDeadline.Load() {
-				t.waited = true
+			if (progress || !t.hasBlocked) && !c.hasWriteDeadline.Load() {
+				t.hasBlocked = true
 				_ = c.Conn.SetWriteDeadline(time.Now().Add(c.writeTimeout)) // an error ends the wait as well
 			}
 			return false

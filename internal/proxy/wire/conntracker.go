@@ -10,7 +10,7 @@ import (
 // ConnTracker tracks a server's connections, and shuts them down in stages so that no request is lost. The zero value
 // is ready to use.
 type ConnTracker struct {
-	draining, closing atomic.Bool
+	draining, closingIdleConns atomic.Bool
 
 	mu    sync.Mutex
 	conns map[TrackedConn]bool
@@ -45,7 +45,7 @@ func (r *ConnTracker) Remove(c TrackedConn) {
 func (r *ConnTracker) Draining() bool { return r.draining.Load() }
 
 // Closing reports whether idle connections should be closed.
-func (r *ConnTracker) Closing() bool { return r.closing.Load() }
+func (r *ConnTracker) Closing() bool { return r.closingIdleConns.Load() }
 
 // Shutdown starts draining. After linger, or when ctx ends, it tells all connections to close when idle, and returns.
 // Requests in progress continue, and a new connection has up to firstRequestTimeout to start its first request.
@@ -58,14 +58,14 @@ func (r *ConnTracker) Shutdown(ctx context.Context, linger, firstRequestTimeout 
 	case <-time.After(linger):
 	}
 
-	r.closing.Store(true)
+	r.closingIdleConns.Store(true)
 	r.closeAllWhenIdle(false)
 }
 
-func (r *ConnTracker) closeAllWhenIdle(unused bool) {
+func (r *ConnTracker) closeAllWhenIdle(neverUsed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for c := range r.conns {
-		c.CloseWhenIdle(unused)
+		c.CloseWhenIdle(neverUsed)
 	}
 }

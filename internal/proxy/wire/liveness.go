@@ -12,8 +12,8 @@ import (
 // The alternatives do not work. Every write by another stream extends the read timeout, gRPC servers penalize frequent
 // pings, and TCP_USER_TIMEOUT also drops a live peer whose window stays closed.
 type livenessCheck struct {
-	nextCheckAt time.Duration // relative to BackendConn.epoch
-	suspect     bool          // the previous check failed
+	nextCheckAt     time.Duration // relative to BackendConn.createdAt
+	lastCheckFailed bool          // the previous check failed
 }
 
 // isPeerDead runs the check if it is due. It returns true only after two failures in a row, because an ACK may be in
@@ -30,10 +30,10 @@ func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 	// proves nothing, because zero-window probes are up to two minutes apart.
 	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
 
-	wasSuspect := l.suspect
-	l.suspect = remaining <= 0 && unanswered
+	wasSuspect := l.lastCheckFailed
+	l.lastCheckFailed = remaining <= 0 && unanswered
 	l.nextCheckAt = now + max(remaining, b.AckTimeout/30)
-	return wasSuspect && l.suspect
+	return wasSuspect && l.lastCheckFailed
 }
 
 // Stalled reports whether a segment and its first retransmission both went unacknowledged.
