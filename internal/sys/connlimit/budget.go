@@ -20,19 +20,19 @@ type Budget struct {
 	// SpareFiles is how many files may hold buffered bodies. The same number is available for UDP sessions.
 	SpareFiles int
 
-	// fastClaims is how many more claims can be acquired without the lock and without a fairness check. These claims are
+	// lockFreeClaimsLeft is how many more claims can be acquired without the lock and without a fairness check. These claims are
 	// enough for nearly all normal traffic.
-	fastClaims  atomic.Int64
-	halfUsed    atomic.Bool // half of the budget is in use, so even fast claims must be checked for fairness
-	sockets     backendSockets
-	limits      *Limits // the Limits that own this Budget
-	refused     [numResources]atomic.Uint64
-	log         *slog.Logger
-	warnLimiter rate.Sometimes
+	lockFreeClaimsLeft atomic.Int64
+	isHalfUsed         atomic.Bool // half of the budget is in use, so even fast claims must be checked for fairness
+	sockets            backendSockets
+	limits             *Limits // the Limits that own this Budget
+	refusalCounts      [numResources]atomic.Uint64
+	log                *slog.Logger
+	warnLimiter        rate.Sometimes
 
-	mu          sync.Mutex
-	total, free resourceAmounts
-	held        map[Holder]resourceAmounts // by client, by host and by namespace; see shareLevels
+	mu            sync.Mutex
+	total, free   resourceAmounts
+	usageByHolder map[Holder]resourceAmounts // by client, by host and by namespace; see fairShareLimits
 }
 
 // The indexes of resourceAmounts.
@@ -54,18 +54,18 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 	// There are fewer claims than sockets, so that closing idle sockets always makes room for a request.
 	spare := max(files/16, 1)
 	claims := int64(files - 4*spare)
-	quick := min(claims, memory/memoryPerRequest) / 8 // an eighth of the budget goes to fast claims
+	lockFree := min(claims, memory/memoryPerRequest) / 8 // an eighth of the budget goes to fast claims
 	b := &Budget{
-		SpareFiles:  spare,
-		sockets:     backendSockets{free: files - 2*spare, byOwner: map[IdleCloser]int{}},
-		log:         log,
-		warnLimiter: rate.Sometimes{Interval: time.Hour},
-		held:        map[Holder]resourceAmounts{},
-		free:        resourceAmounts{resourceFiles: claims - quick, resourceMemory: memory - quick*memoryPerRequest},
+		SpareFiles:    spare,
+		sockets:       backendSockets{freeSockets: files - 2*spare, byOwner: map[IdleCloser]int{}},
+		log:           log,
+		warnLimiter:   rate.Sometimes{Interval: time.Hour},
+		usageByHolder: map[Holder]resourceAmounts{},
+		free:          resourceAmounts{resourceFiles: claims - lockFree, resourceMemory: memory - lockFree*memoryPerRequest},
 	}
 
 	b.total = b.free
-	b.fastClaims.Store(quick)
+	b.lockFreeClaimsLeft.Store(lockFree)
 	return b
 }
 
@@ -76,15 +76,15 @@ type Holder struct {
 	Host      string // any name for a site of that namespace
 }
 
-// shareLevel is one account that a Claim is charged to: a client, a host or a namespace. The account may hold maxFactor
+// fairShareLimit is one account that a Claim is charged to: a client, a host or a namespace. The account may hold maxMultipleOfFree
 // times the free amount.
-type shareLevel struct {
-	key       Holder
-	maxFactor int64
+type fairShareLimit struct {
+	key               Holder
+	maxMultipleOfFree int64
 }
 
-func (h Holder) shareLevels() [3]shareLevel {
-	return [3]shareLevel{
+func (h Holder) fairShareLimits() [3]fairShareLimit {
+	return [3]fairShareLimit{
 		{Holder{Client: ClientKey(h.Client)}, 1},
 		{Holder{Namespace: h.Namespace, Host: cmp.Or(h.Host, "*")}, 3},
 		{Holder{Namespace: cmp.Or(h.Namespace, "*")}, 7},
@@ -101,13 +101,13 @@ type Claim struct {
 // Acquire claims the resources for one request, plus extraMemory bytes.
 func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
 	// Try a fast claim first, which needs no lock. If none is left, undo the decrement.
-	if extraMemory == 0 && !b.halfUsed.Load() {
-		if b.fastClaims.Add(-1) >= 0 {
+	if extraMemory == 0 && !b.isHalfUsed.Load() {
+		if b.lockFreeClaimsLeft.Add(-1) >= 0 {
 			return Claim{budget: b}, true
 		}
-		b.fastClaims.Add(1)
+		b.lockFreeClaimsLeft.Add(1)
 	}
-	return b.acquireChecked(h, resourceAmounts{1, memoryPerRequest + extraMemory})
+	return b.acquireFairShare(h, resourceAmounts{1, memoryPerRequest + extraMemory})
 }
 
 // IsOverFairShare reports whether a namespace holds at least as much of a resource as remains free. Optional work for
@@ -115,24 +115,24 @@ func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
 func (b *Budget) IsOverFairShare(namespace string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	held := b.held[Holder{Namespace: namespace}]
+	held := b.usageByHolder[Holder{Namespace: namespace}]
 	return held[resourceFiles] >= b.free[resourceFiles] || held[resourceMemory] >= b.free[resourceMemory]
 }
 
 // AcquireMemory claims only memory.
 func (b *Budget) AcquireMemory(h Holder, size int64) (c Claim, ok bool) {
-	return b.acquireChecked(h, resourceAmounts{0, size})
+	return b.acquireFairShare(h, resourceAmounts{0, size})
 }
 
-// acquireChecked grants a claim unless its client, host or namespace already holds more than its share.
-func (b *Budget) acquireChecked(h Holder, wanted resourceAmounts) (c Claim, ok bool) {
+// acquireFairShare grants a claim unless its client, host or namespace already holds more than its share.
+func (b *Budget) acquireFairShare(h Holder, wanted resourceAmounts) (c Claim, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	for _, level := range h.shareLevels() {
-		for r, held := range b.held[level.key] {
+	for _, level := range h.fairShareLimits() {
+		for r, held := range b.usageByHolder[level.key] {
 			// The empty key is the client account of the proxy's own requests, which has no limit.
-			if level.key != (Holder{}) && wanted[r] > 0 && held/level.maxFactor >= b.free[r] {
+			if level.key != (Holder{}) && wanted[r] > 0 && held/level.maxMultipleOfFree >= b.free[r] {
 				b.recordRefusal(r, h)
 				return c, false
 			}
@@ -140,35 +140,35 @@ func (b *Budget) acquireChecked(h Holder, wanted resourceAmounts) (c Claim, ok b
 	}
 
 	c = Claim{budget: b, holder: h, amount: wanted}
-	b.account(c, 1)
+	b.updateUsage(c, 1)
 	return c, true
 }
 
 func (b *Budget) recordRefusal(resource int, h Holder) {
-	b.refused[resource].Add(1)
+	b.refusalCounts[resource].Add(1)
 	b.warnLimiter.Do(func() {
 		b.log.Warn("too many requests at once: some get error 503; raise the limit if these clients are welcome",
 			"limit", resourceNames[resource], "client", h.Client, "namespace", h.Namespace, "host", h.Host)
 	})
 }
 
-// account adds a claim to the totals if sign is 1, and subtracts it if sign is -1. The caller must hold b.mu.
-func (b *Budget) account(c Claim, sign int64) {
+// updateUsage adds a claim to the totals if sign is 1, and subtracts it if sign is -1. The caller must hold b.mu.
+func (b *Budget) updateUsage(c Claim, sign int64) {
 	add := func(to resourceAmounts, sign int64) resourceAmounts {
 		return resourceAmounts{to[resourceFiles] + sign*c.amount[resourceFiles],
 			to[resourceMemory] + sign*c.amount[resourceMemory]}
 	}
 
 	b.free = add(b.free, -sign)
-	b.halfUsed.Store(2*b.free[resourceMemory] <= b.total[resourceMemory] ||
+	b.isHalfUsed.Store(2*b.free[resourceMemory] <= b.total[resourceMemory] ||
 		2*b.free[resourceFiles] <= b.total[resourceFiles])
 
 	// Update the accounts of the client, the host and the namespace, and forget those that hold nothing.
-	for _, l := range c.holder.shareLevels() {
-		if held := add(b.held[l.key], sign); held == (resourceAmounts{}) {
-			delete(b.held, l.key)
+	for _, l := range c.holder.fairShareLimits() {
+		if held := add(b.usageByHolder[l.key], sign); held == (resourceAmounts{}) {
+			delete(b.usageByHolder, l.key)
 		} else {
-			b.held[l.key] = held
+			b.usageByHolder[l.key] = held
 		}
 	}
 }
@@ -178,11 +178,11 @@ func (c *Claim) Release() {
 	switch b := c.budget; {
 	case b == nil: // already released
 	case c.amount == resourceAmounts{}: // a fast claim
-		b.fastClaims.Add(1)
+		b.lockFreeClaimsLeft.Add(1)
 	default:
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.account(*c, -1)
+		b.updateUsage(*c, -1)
 	}
 	c.budget = nil
 }

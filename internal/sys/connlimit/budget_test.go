@@ -28,7 +28,7 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 				}
 			}
 			other, ok := b.Acquire(c.other, 0)
-			if refused := int(b.refused[resource].Load()); len(claims) != c.want || !ok || refused != 1000-c.want {
+			if refused := int(b.refusalCounts[resource].Load()); len(claims) != c.want || !ok || refused != 1000-c.want {
 				t.Errorf("%s gets %d claims of %s, want %d; %d refused; another one gets a claim: %t", name, len(claims),
 					resourceNames[resource], c.want, refused, ok)
 			}
@@ -36,8 +36,8 @@ func TestNobodyUsesUpABudget(t *testing.T) {
 				claim.Release()
 				claim.Release()
 			}
-			if b.free != free || b.fastClaims.Load() != 24 || len(b.held) > 0 {
-				t.Errorf("%s: %v and %d are free, and %v is held", name, b.free, b.fastClaims.Load(), b.held)
+			if b.free != free || b.lockFreeClaimsLeft.Load() != 24 || len(b.usageByHolder) > 0 {
+				t.Errorf("%s: %v and %d are free, and %v is held", name, b.free, b.lockFreeClaimsLeft.Load(), b.usageByHolder)
 			}
 		}
 	}

@@ -20,10 +20,10 @@ import (
 	"minato/internal/sys/heap"
 )
 
-// groupShares gives each group of listeners its share of all file descriptors: part 8 means an eighth. files is how
+// groupFileShares gives each group of listeners its share of all file descriptors: part 8 means an eighth. files is how
 // many descriptors one connection needs; the proxies need a second one for the backend. A fifth of all descriptors is
 // left as a reserve.
-var groupShares = map[string]struct{ part, files int }{
+var groupFileShares = map[string]struct{ part, files int }{
 	proxyGroup:  {2, 2},
 	"api":       {8, 1},
 	"localhost": {16, 2},
@@ -34,16 +34,16 @@ var groupShares = map[string]struct{ part, files int }{
 // proxyGroup is the group of the HTTP proxies.
 const proxyGroup = "ingress"
 
-// defaultShare is the part for every other group, such as health checks, metrics, the control socket and the dashboard.
-const defaultShare = 128
+// defaultFileDivisor is the part for every other group, such as health checks, metrics, the control socket and the dashboard.
+const defaultFileDivisor = 128
 
 // Limits holds the limits of one process. It is safe for concurrent use, and is a prometheus.Collector.
 type Limits struct {
 	Budget *Budget // for the requests of the HTTP proxies
 
-	files  int
-	memory int64
-	log    *slog.Logger
+	maxFiles  int
+	maxMemory int64
+	log       *slog.Logger
 
 	mu     sync.Mutex
 	groups map[string]*listenerGroup
@@ -60,12 +60,12 @@ const defaultFileLimit = 1024
 
 // NewWithCapacity returns the limits for a given number of file descriptors, and the memory that clients may use.
 func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
-	s := groupShares[proxyGroup]
+	s := groupFileShares[proxyGroup]
 	l := &Limits{
-		files:  files,
-		memory: memory,
-		log:    log,
-		groups: map[string]*listenerGroup{},
+		maxFiles:  files,
+		maxMemory: memory,
+		log:       log,
+		groups:    map[string]*listenerGroup{},
 		// The other half of the memory is for connections, and for garbage.
 		Budget: newBudget(files/s.part/s.files, memory/2, log),
 	}
@@ -84,20 +84,20 @@ func (l *Limits) groupByName(name string) *listenerGroup {
 
 	g := l.groups[name]
 	if g == nil {
-		limit := l.files / defaultShare
-		if s, ok := groupShares[name]; ok {
-			limit = l.files / s.part / s.files
+		limit := l.maxFiles / defaultFileDivisor
+		if s, ok := groupFileShares[name]; ok {
+			limit = l.maxFiles / s.part / s.files
 		}
 		if name == proxyGroup {
-			limit = int(min(int64(limit), l.memory/memoryPerConnection))
+			limit = int(min(int64(limit), l.maxMemory/memoryPerConnection))
 		}
 
 		g = &listenerGroup{
-			name:         name,
-			limit:        max(limit, 4),
-			log:          l.log,
-			clients:      map[netip.Addr]int{},
-			quicByClient: map[netip.Addr]int{},
+			name:          name,
+			maxConns:      max(limit, 4),
+			log:           l.log,
+			connsByClient: map[netip.Addr]int{},
+			quicByClient:  map[netip.Addr]int{},
 		}
 		l.groups[name] = g
 	}
@@ -111,20 +111,20 @@ func (l *Limits) Listener(name string, inner net.Listener) net.Listener {
 
 // listenerGroup counts the connections of all listeners that share a limit.
 type listenerGroup struct {
-	name  string
-	limit int
-	log   *slog.Logger
+	name     string
+	maxConns int
+	log      *slog.Logger
 
-	mu          sync.Mutex
-	open        int
-	refused     uint64
-	evicted     uint64
-	idle        idleConns
-	limitLogged bool // the limit was reached, and this has been logged
-	clients     map[netip.Addr]int
+	mu            sync.Mutex
+	openConns     int
+	refusedConns  uint64
+	evictedConns  uint64
+	idle          idleConns
+	limitLogged   bool // the limit was reached, and this has been logged
+	connsByClient map[netip.Addr]int
 
-	handshakes   int // QUIC handshakes in progress
-	quicByClient map[netip.Addr]int
+	quicHandshakes int // QUIC handshakes in progress
+	quicByClient   map[netip.Addr]int
 }
 
 // admit counts a new connection of a client, and reports whether it is within the limits. At a limit, it first tries to
@@ -134,28 +134,28 @@ func (g *listenerGroup) admit(client netip.Addr) bool {
 	defer g.mu.Unlock()
 
 	// Loop while the group is full or the client has half of it. Evicting calls release, which takes g.mu.
-	for g.open >= g.limit || (client.IsValid() && g.clients[client] >= g.limit/2) {
-		if c := g.pickIdleConn(client); c != nil {
-			g.evicted++
+	for g.openConns >= g.maxConns || (client.IsValid() && g.connsByClient[client] >= g.maxConns/2) {
+		if c := g.pickConnToEvict(client); c != nil {
+			g.evictedConns++
 			g.mu.Unlock()
 			c.evict()
 			g.mu.Lock()
 			continue
 		}
 
-		g.refused++
+		g.refusedConns++
 		if !g.limitLogged {
 			g.limitLogged = true
 			g.log.Warn(
 				"too many connections: new ones are closed; raise the limit of open files (ulimit -n) if these clients are welcome",
-				"listener", g.name, "limit", g.limit, "open", g.open, "client", client, "ofClient", g.clients[client])
+				"listener", g.name, "limit", g.maxConns, "open", g.openConns, "client", client, "ofClient", g.connsByClient[client])
 		}
 		return false
 	}
 
-	g.open++
+	g.openConns++
 	if client.IsValid() {
-		g.clients[client]++
+		g.connsByClient[client]++
 	}
 	return true
 }
@@ -163,16 +163,16 @@ func (g *listenerGroup) admit(client netip.Addr) bool {
 func (g *listenerGroup) release(client netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.open--
-	if g.open < g.limit/4 {
+	g.openConns--
+	if g.openConns < g.maxConns/4 {
 		g.limitLogged = false // the load has dropped, so warn again at the next overload
 	}
 	if !client.IsValid() {
 		return
 	}
-	g.clients[client]--
-	if g.clients[client] == 0 {
-		delete(g.clients, client)
+	g.connsByClient[client]--
+	if g.connsByClient[client] == 0 {
+		delete(g.connsByClient, client)
 	}
 }
 

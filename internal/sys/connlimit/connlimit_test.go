@@ -48,8 +48,8 @@ func TestOneClientMayUseHalfOfALimit(t *testing.T) {
 		g.release(two)
 	}
 	g.release(three)
-	if g.open != 0 || len(g.clients) != 0 {
-		t.Errorf("%d connections of %d clients are left", g.open, len(g.clients))
+	if g.openConns != 0 || len(g.connsByClient) != 0 {
+		t.Errorf("%d connections of %d clients are left", g.openConns, len(g.connsByClient))
 	}
 }
 
@@ -58,7 +58,7 @@ func TestGroupsLeaveAReserve(t *testing.T) {
 		l, used := NewWithCapacity(files, 1<<40, slog.New(slog.DiscardHandler)), 0
 		for _, name := range []string{"ingress", "api", "localhost", "dns", "tcp", "health", "control", "cni",
 			"image mirror"} {
-			used += l.groupByName(name+"/x").limit * max(groupShares[name].files, 1)
+			used += l.groupByName(name+"/x").maxConns * max(groupFileShares[name].files, 1)
 		}
 		if used > files*8/10 {
 			t.Errorf("listeners may use %d of %d files", used, files)

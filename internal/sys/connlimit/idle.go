@@ -36,9 +36,9 @@ const (
 	slotClosed = math.MinInt32 / 2
 )
 
-// idleOrderPrecision is the minimum time between two moves of a connection to the end of the idle list. Requests in
+// idleListUpdateInterval is the minimum time between two moves of a connection to the end of the idle list. Requests in
 // between need no lock.
-const idleOrderPrecision = 100 * time.Millisecond
+const idleListUpdateInterval = 100 * time.Millisecond
 
 // BeginRequest marks the connection as busy. It returns false if the connection is already closed, and so cannot carry
 // a response.
@@ -49,7 +49,7 @@ func (c *Slot) EndRequest(now time.Time) {
 	if c == nil || c.activeRequests.Add(-1) != slotIdle {
 		return
 	}
-	if time.Duration(now.UnixNano()-c.idleSince.Load()).Abs() < idleOrderPrecision {
+	if time.Duration(now.UnixNano()-c.idleSince.Load()).Abs() < idleListUpdateInterval {
 		return
 	}
 
@@ -77,15 +77,15 @@ func (c *Slot) Release() {
 	c.release()
 }
 
-// pickIdleConn returns an idle connection to close so that client can connect, or nil. The caller must hold g.mu.
+// pickConnToEvict returns an idle connection to close so that client can connect, or nil. The caller must hold g.mu.
 //
 // A client with more than an eighth of the group loses one of its own connections first. Otherwise it could push out
 // other clients before their first request. A client with half of the group never displaces another client.
-func (g *listenerGroup) pickIdleConn(client netip.Addr) (c *Slot) {
-	if g.clients[client] > g.limit/8 {
+func (g *listenerGroup) pickConnToEvict(client netip.Addr) (c *Slot) {
+	if g.connsByClient[client] > g.maxConns/8 {
 		c = g.idle.takeOldest(g.idle.byClient[client])
 	}
-	if c == nil && g.clients[client] < g.limit/2 {
+	if c == nil && g.connsByClient[client] < g.maxConns/2 {
 		c = g.idle.takeOldest(&g.idle.all)
 	}
 	return c

@@ -11,13 +11,13 @@ var (
 		"Connections closed at once, because the group or the client had too many.", []string{"listener"}, nil)
 	evictedTotal = prometheus.NewDesc("minato_proxy_evicted_connections_total",
 		"Idle connections of clients that were closed to make room for new ones.", nil, nil)
-	overloadTotal = prometheus.NewDesc("minato_proxy_refused_total",
+	budgetRefusalsDesc = prometheus.NewDesc("minato_proxy_refused_total",
 		"Requests, copies and connections to backends for which the proxies had no room.", []string{"resource"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (l *Limits) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{openConnections, maxConnections, refusedTotal, evictedTotal, overloadTotal} {
+	for _, d := range []*prometheus.Desc{openConnections, maxConnections, refusedTotal, evictedTotal, budgetRefusalsDesc} {
 		out <- d
 	}
 }
@@ -29,12 +29,12 @@ func (l *Limits) Collect(out chan<- prometheus.Metric) {
 
 	for _, g := range l.groups {
 		g.mu.Lock()
-		open := g.open
-		refused := g.refused
-		evicted := g.evicted
+		open := g.openConns
+		refused := g.refusedConns
+		evicted := g.evictedConns
 		g.mu.Unlock()
 		out <- prometheus.MustNewConstMetric(openConnections, prometheus.GaugeValue, float64(open), g.name)
-		out <- prometheus.MustNewConstMetric(maxConnections, prometheus.GaugeValue, float64(g.limit), g.name)
+		out <- prometheus.MustNewConstMetric(maxConnections, prometheus.GaugeValue, float64(g.maxConns), g.name)
 		out <- prometheus.MustNewConstMetric(refusedTotal, prometheus.CounterValue, float64(refused), g.name)
 		if g.name != proxyGroup {
 			continue
@@ -42,7 +42,7 @@ func (l *Limits) Collect(out chan<- prometheus.Metric) {
 
 		out <- prometheus.MustNewConstMetric(evictedTotal, prometheus.CounterValue, float64(evicted))
 		for r, name := range resourceNames {
-			out <- prometheus.MustNewConstMetric(overloadTotal, prometheus.CounterValue, float64(l.Budget.refused[r].Load()),
+			out <- prometheus.MustNewConstMetric(budgetRefusalsDesc, prometheus.CounterValue, float64(l.Budget.refusalCounts[r].Load()),
 				name)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 // QUICSlot is the Slot of a QUIC connection, which has no socket of its own. It is not evicted before FinishHandshake.
 type QUICSlot struct {
 	Slot
-	handshakeDone func()
+	releaseHandshake func()
 }
 
 // AdmitQUIC counts a QUIC connection among the connections of the HTTP proxies, and returns nil at a limit. closeConn
@@ -28,18 +28,18 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 
-		g.handshakes += handshakes
+		g.quicHandshakes += handshakes
 		g.quicByClient[client] += conns
 		if g.quicByClient[client] == 0 {
 			delete(g.quicByClient, client)
 		}
 
 		// A client may fill the flow control window of each of its connections.
-		fitInMemory := int(b.limits.memory / 2 / (window.MaxStreams * window.MemoryPerStream))
-		maxPerClient := max(min(g.limit/16, fitInMemory), 2)
-		fits = g.handshakes <= max(g.limit/8, 4) && g.quicByClient[client] <= maxPerClient
+		fitInMemory := int(b.limits.maxMemory / 2 / (window.MaxStreams * window.MemoryPerStream))
+		maxPerClient := max(min(g.maxConns/16, fitInMemory), 2)
+		fits = g.quicHandshakes <= max(g.maxConns/8, 4) && g.quicByClient[client] <= maxPerClient
 		if !fits && conns > 0 {
-			g.refused++
+			g.refusedConns++
 		}
 		return fits
 	}
@@ -49,13 +49,13 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 		return nil
 	}
 
-	// The slot counts as a handshake until handshakeDone, and as a connection until release.
+	// The slot counts as a handshake until releaseHandshake, and as a connection until release.
 	h := &QUICSlot{
-		Slot:          Slot{group: g, client: client},
-		handshakeDone: sync.OnceFunc(func() { count(-1, 0) }),
+		Slot:             Slot{group: g, client: client},
+		releaseHandshake: sync.OnceFunc(func() { count(-1, 0) }),
 	}
 	h.release = sync.OnceFunc(func() {
-		h.handshakeDone()
+		h.releaseHandshake()
 		count(0, -1)
 		g.release(client)
 	})
@@ -68,6 +68,6 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 
 // FinishHandshake ends the handshake. The connection is then idle.
 func (h *QUICSlot) FinishHandshake(now time.Time) {
-	h.handshakeDone()
+	h.releaseHandshake()
 	h.EndRequest(now)
 }

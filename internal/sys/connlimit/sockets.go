@@ -19,11 +19,11 @@ type IdleCloser interface{ CloseIdle() }
 // backendSockets counts the connections to backends. Claims cannot limit them, because idle connections belong to no
 // request.
 type backendSockets struct {
-	opening sync.Mutex // held while idle connections are closed to make room
+	reserveMu sync.Mutex // held while idle connections are closed to make room
 
-	mu      sync.Mutex
-	free    int
-	byOwner map[IdleCloser]int
+	mu          sync.Mutex
+	freeSockets int
+	byOwner     map[IdleCloser]int
 }
 
 // Dial calls dial, and counts the connection until it is closed. At the limit, it first asks all owners to close their
@@ -37,7 +37,7 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 		return nil, ErrBudgetExhausted
 	}
 
-	leave := func() { b.sockets.adjust(owner, -1) }
+	leave := func() { b.sockets.adjustCount(owner, -1) }
 	c, err := dial()
 	if err != nil {
 		leave()
@@ -49,10 +49,10 @@ func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn
 // reserve counts one more socket, and reports whether there was room for it. At the limit, it first makes all pools
 // close their idle connections.
 func (s *backendSockets) reserve(owner IdleCloser) bool {
-	s.opening.Lock()
-	defer s.opening.Unlock()
+	s.reserveMu.Lock()
+	defer s.reserveMu.Unlock()
 
-	if s.adjust(owner, 1) {
+	if s.adjustCount(owner, 1) {
 		return true
 	}
 
@@ -67,7 +67,7 @@ func (s *backendSockets) reserve(owner IdleCloser) bool {
 
 	// Retry for about 20 ms, because net/http frees the sockets of cancelled dials in other goroutines.
 	for range 20 {
-		if s.adjust(owner, 1) {
+		if s.adjustCount(owner, 1) {
 			return true
 		}
 		time.Sleep(time.Millisecond)
@@ -75,14 +75,14 @@ func (s *backendSockets) reserve(owner IdleCloser) bool {
 	return false
 }
 
-// adjust changes the number of an owner's sockets, unless that would exceed the limit.
-func (s *backendSockets) adjust(owner IdleCloser, delta int) (ok bool) {
+// adjustCount changes the number of an owner's sockets, unless that would exceed the limit.
+func (s *backendSockets) adjustCount(owner IdleCloser, delta int) (ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.free < delta {
+	if s.freeSockets < delta {
 		return false
 	}
-	s.free -= delta
+	s.freeSockets -= delta
 	s.byOwner[owner] += delta
 	if s.byOwner[owner] == 0 {
 		delete(s.byOwner, owner)

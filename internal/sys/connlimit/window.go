@@ -25,7 +25,7 @@ func (b *Budget) flowControlWindow(stream, overhead int64) FlowControlWindow {
 	memory := stream * overhead
 	return FlowControlWindow{
 		StreamBytes:     stream,
-		MaxStreams:      min(max(b.limits.memory/8/memory, 2), 12),
+		MaxStreams:      min(max(b.limits.maxMemory/8/memory, 2), 12),
 		MemoryPerStream: memory,
 	}
 }
