@@ -191,12 +191,12 @@ func TestThePathOfAUnixSocketStaysUntilItsLastOwnerCloses(t *testing.T) {
 	}
 }
 
-// A successor may die at any moment. Before msgHave, this must not affect the predecessor.
+// A successor may die at any moment. Before msgSocketsReceived, this must not affect the predecessor.
 func TestASuccessorThatGoesAwayBeforeItHasEverythingChangesNothing(t *testing.T) {
 	path, old := filepath.Join(t.TempDir(), "s"), New()
 	l := tcp(t, old, "a")
 	predecessor(t, old, path, func() { l.Close() })
-	for _, said := range []string{"", "nonsense", msgTake} {
+	for _, said := range []string{"", "nonsense", msgRequestSockets} {
 		c, err := net.Dial("unixpacket", path)
 		if err != nil {
 			t.Fatal(err)
@@ -234,7 +234,7 @@ func TestASuccessorThatDiesLaterEndsThePredecessor(t *testing.T) {
 
 // The messages of the predecessor are those that it still sends. It may also die with a message that it has not read.
 func TestAPredecessorThatDiesMeanwhileIsNone(t *testing.T) {
-	for name, says := range map[string][]string{"at once": nil, "after its sockets": {msgEnd}} {
+	for name, says := range map[string][]string{"at once": nil, "after its sockets": {msgAllSocketsSent}} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
 			l, err := net.ListenUnix("unixpacket", &net.UnixAddr{Name: path, Net: "unixpacket"})
@@ -249,7 +249,7 @@ func TestAPredecessorThatDiesMeanwhileIsNone(t *testing.T) {
 						return
 					}
 					for _, text := range says {
-						expectMessage(c, msgTake)
+						expectMessage(c, msgRequestSockets)
 						writeMessage(c, text)
 					}
 					if !unread {
@@ -371,7 +371,7 @@ func TestOnlyClosedSocketsAreForgotten(t *testing.T) {
 			l.Close()
 		}
 	}
-	if len(s.offered) != 10 {
-		t.Errorf("%d sockets are kept, want the 10 open ones", len(s.offered))
+	if len(s.openSockets) != 10 {
+		t.Errorf("%d sockets are kept, want the 10 open ones", len(s.openSockets))
 	}
 }

@@ -34,11 +34,11 @@ type Set struct {
 
 	wrapListener func(name string, l net.Listener) net.Listener // set by WrapListeners; may be nil
 
-	mu         sync.Mutex
-	inherited  map[string]*os.File     // received from the predecessor, and not requested yet
-	offered    map[string]syscall.Conn // the sockets that a successor would receive
-	successor  *net.UnixConn           // receives all sockets that are opened from now on
-	handedOver bool
+	mu               sync.Mutex
+	unclaimedSockets map[string]*os.File     // received from the predecessor, and not requested yet
+	openSockets      map[string]syscall.Conn // the sockets that a successor would receive
+	successor        *net.UnixConn           // receives all sockets that are opened from now on
+	handedOver       bool
 }
 
 // New returns the Set of a process that has no predecessor.
@@ -56,18 +56,18 @@ func (s *Set) Listener(name string, open func() (net.Listener, error)) (net.List
 
 // WrapListeners wraps every listener that is opened from now on, for example to limit its connections. Call it before
 // the first Listener.
-func (s *Set) WrapListeners(guard func(name string, l net.Listener) net.Listener) {
-	s.wrapListener = guard
+func (s *Set) WrapListeners(wrap func(name string, l net.Listener) net.Listener) {
+	s.wrapListener = wrap
 }
 
 // openListener is Listener without the wrapper from WrapListeners.
 func (s *Set) openListener(name string, open func() (net.Listener, error)) (net.Listener, error) {
 	f := s.takeInherited(name)
 	if f == nil {
-		return openAndOffer(s, name, open)
+		return openAndRegister(s, name, open)
 	}
 	defer f.Close()
-	return openAndOffer(s, name, func() (net.Listener, error) {
+	return openAndRegister(s, name, func() (net.Listener, error) {
 		l, err := net.FileListener(f)
 		if u, ok := l.(*net.UnixListener); ok {
 			u.SetUnlinkOnClose(true) // this process now owns the socket's path
@@ -80,20 +80,20 @@ func (s *Set) openListener(name string, open func() (net.Listener, error)) (net.
 func (s *Set) PacketConn(name string, open func() (net.PacketConn, error)) (net.PacketConn, error) {
 	f := s.takeInherited(name)
 	if f == nil {
-		return openAndOffer(s, name, open)
+		return openAndRegister(s, name, open)
 	}
 	defer f.Close()
-	return openAndOffer(s, name, func() (net.PacketConn, error) { return net.FilePacketConn(f) })
+	return openAndRegister(s, name, func() (net.PacketConn, error) { return net.FilePacketConn(f) })
 }
 
 // storeInherited stores a socket from the predecessor.
 func (s *Set) storeInherited(name string, f *os.File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if before := s.inherited[name]; before != nil {
+	if before := s.unclaimedSockets[name]; before != nil {
 		before.Close()
 	}
-	s.inherited[name] = f
+	s.unclaimedSockets[name] = f
 }
 
 // HasPredecessor reports whether there is a predecessor. A predecessor keeps serving until NotifyReady is called.
@@ -127,14 +127,14 @@ func (s *Set) takeInherited(name string) *os.File {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f := s.inherited[name]
-	delete(s.inherited, name)
+	f := s.unclaimedSockets[name]
+	delete(s.unclaimedSockets, name)
 	return f
 }
 
-// openAndOffer opens a socket, and adds it to the sockets that a successor receives. It fails if the socket has no file
+// openAndRegister opens a socket, and adds it to the sockets that a successor receives. It fails if the socket has no file
 // descriptor.
-func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error) {
+func openAndRegister[T any](s *Set, name string, open func() (T, error)) (T, error) {
 	sock, err := open()
 	if err != nil || s == nil {
 		return sock, err
@@ -146,11 +146,11 @@ func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error)
 	}
 
 	s.mu.Lock()
-	if s.offered == nil {
-		s.offered = map[string]syscall.Conn{}
+	if s.openSockets == nil {
+		s.openSockets = map[string]syscall.Conn{}
 	}
-	s.pruneClosed()
-	s.offered[name] = c
+	s.pruneClosedSockets()
+	s.openSockets[name] = c
 	successor := s.successor
 	s.mu.Unlock()
 
@@ -160,14 +160,14 @@ func openAndOffer[T any](s *Set, name string, open func() (T, error)) (T, error)
 	return sock, nil
 }
 
-// pruneClosed removes closed sockets from a random sample of the offered ones. That keeps the share of closed sockets
+// pruneClosedSockets removes closed sockets from a random sample of the offered ones. That keeps the share of closed sockets
 // small, at a cost that does not grow with their number. The caller must hold s.mu.
-func (s *Set) pruneClosed() {
+func (s *Set) pruneClosedSockets() {
 	remaining := 32 // open sockets to visit; the order of a map makes the sample random
-	for name, sock := range s.offered {
+	for name, sock := range s.openSockets {
 		raw, err := sock.SyscallConn()
 		if err != nil || raw.Control(func(uintptr) {}) != nil { // Control fails on a closed socket
-			delete(s.offered, name)
+			delete(s.openSockets, name)
 			continue
 		}
 

@@ -23,14 +23,14 @@ import (
 // ErrNoPredecessor means that no process serves at the path: none runs, it does not support handover, or it has died.
 var ErrNoPredecessor = errors.New("no process hands over")
 
-// The messages between predecessor and successor, one per packet. If a meaning changes, so must the version in msgTake.
+// The messages between predecessor and successor, one per packet. If a meaning changes, so must the version in msgRequestSockets.
 const (
-	msgTake   = "take 1"  // successor: send me your sockets
-	msgSocket = "socket " // predecessor: a socket with its name; more may follow until the predecessor ends
-	msgEnd    = "end"     // predecessor: all sockets that were open have been sent
-	msgHave   = "have"    // successor: I have received them; from here on, the handover cannot be undone
-	msgYours  = "yours"   // predecessor: lock and state are released
-	msgReady  = "ready"   // successor: I am serving
+	msgRequestSockets  = "take 1"  // successor: send me your sockets
+	msgSocketPrefix    = "socket " // predecessor: a socket with its name; more may follow until the predecessor ends
+	msgAllSocketsSent  = "end"     // predecessor: all sockets that were open have been sent
+	msgSocketsReceived = "have"    // successor: I have received them; from here on, the handover cannot be undone
+	msgStateReleased   = "yours"   // predecessor: lock and state are released
+	msgSuccessorReady  = "ready"   // successor: I am serving
 
 	maxMessageSize = 4096
 	// messageTimeout limits the wait for a message that the other process can send at once.
@@ -62,20 +62,20 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 		return fmt.Errorf("reach the running process: %w", err)
 	}
 
-	s.inherited = map[string]*os.File{}
+	s.unclaimedSockets = map[string]*os.File{}
 	s.predecessor = c.(*net.UnixConn)
 	s.predecessorDone = make(chan struct{})
 
 	// Canceling ctx interrupts the transfer with an expired deadline. receiveSockets calls stopAbort at the point of no
 	// return, after which ctx is ignored.
-	stopAbort := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
-	defer stopAbort()
+	disableCancel := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	defer disableCancel()
 
-	if err := s.receiveSockets(stopAbort); err != nil {
+	if err := s.receiveSockets(disableCancel); err != nil {
 		s.closeInherited()
 		c.Close()
 		s.predecessor = nil
-		if isGone(err) {
+		if isPeerGone(err) {
 			return fmt.Errorf("%w: %w", ErrNoPredecessor, err)
 		}
 		return fmt.Errorf("take over from the running process: %w", err)
@@ -87,8 +87,8 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 
 // receiveSockets receives the predecessor's sockets, and waits until the predecessor has released its lock and state.
 // It calls commit just before it confirms the receipt, which cannot be undone. If commit returns false, it gives up.
-func (s *Set) receiveSockets(commit func() bool) error {
-	if err := writeMessage(s.predecessor, msgTake); err != nil {
+func (s *Set) receiveSockets(disableCancel func() bool) error {
+	if err := writeMessage(s.predecessor, msgRequestSockets); err != nil {
 		return err
 	}
 
@@ -99,19 +99,19 @@ func (s *Set) receiveSockets(commit func() bool) error {
 			return err
 		}
 
-		name, isSocket := strings.CutPrefix(text, msgSocket)
+		name, isSocket := strings.CutPrefix(text, msgSocketPrefix)
 		switch {
 		case isSocket && file != nil:
 			s.storeInherited(name, file)
-		case text == msgEnd:
-			if !commit() {
+		case text == msgAllSocketsSent:
+			if !disableCancel() {
 				return context.Canceled
 			}
-			if err := writeMessage(s.predecessor, msgHave); err != nil {
+			if err := writeMessage(s.predecessor, msgSocketsReceived); err != nil {
 				return err
 			}
 			_ = s.predecessor.SetReadDeadline(time.Time{}) // the predecessor may take any amount of time to release its state
-		case text == msgYours:
+		case text == msgStateReleased:
 			return nil
 		default:
 			return fmt.Errorf("unexpected message %q", text)
@@ -128,7 +128,7 @@ func (s *Set) receiveLateSockets() {
 		if err != nil {
 			return
 		}
-		if name, ok := strings.CutPrefix(text, msgSocket); ok && file != nil {
+		if name, ok := strings.CutPrefix(text, msgSocketPrefix); ok && file != nil {
 			s.storeInherited(name, file)
 		}
 	}
@@ -140,7 +140,7 @@ func (s *Set) NotifyReady() error {
 	if s == nil || s.predecessor == nil {
 		return nil
 	}
-	err := writeMessage(s.predecessor, msgReady)
+	err := writeMessage(s.predecessor, msgSuccessorReady)
 	s.disconnectPredecessor(time.Now().Add(predecessorExitTimeout))
 	return err
 }
@@ -165,10 +165,10 @@ func (s *Set) disconnectPredecessor(until time.Time) {
 func (s *Set) closeInherited() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, f := range s.inherited {
+	for _, f := range s.unclaimedSockets {
 		f.Close()
 	}
-	s.inherited = nil
+	s.unclaimedSockets = nil
 }
 
 // AwaitSuccessor listens at path for a successor until ctx is canceled. Only root can connect.
@@ -200,9 +200,9 @@ func (s *Set) AwaitSuccessor(ctx context.Context, path string, release, end func
 
 		l.Close() // from here on, the path belongs to the successor
 		release()
-		err = writeMessage(c, msgYours)
+		err = writeMessage(c, msgStateReleased)
 		if err == nil {
-			err = expectMessage(c, msgReady)
+			err = expectMessage(c, msgSuccessorReady)
 		}
 
 		end()
@@ -259,13 +259,13 @@ func (s *Set) sendAllSockets(ctx context.Context, c *net.UnixConn) (err error) {
 	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })()
 
 	_ = c.SetReadDeadline(time.Now().Add(messageTimeout))
-	if err := expectMessage(c, msgTake); err != nil {
+	if err := expectMessage(c, msgRequestSockets); err != nil {
 		return err
 	}
 
 	s.mu.Lock()
-	offered := maps.Clone(s.offered)
-	s.successor = c // openAndOffer sends the sockets that are opened from now on
+	offered := maps.Clone(s.openSockets)
+	s.successor = c // openAndRegister sends the sockets that are opened from now on
 	s.mu.Unlock()
 	defer func() {
 		if err != nil {
@@ -281,10 +281,10 @@ func (s *Set) sendAllSockets(ctx context.Context, c *net.UnixConn) (err error) {
 		}
 	}
 
-	if err := writeMessage(c, msgEnd); err != nil {
+	if err := writeMessage(c, msgAllSocketsSent); err != nil {
 		return err
 	}
-	if err := expectMessage(c, msgHave); err != nil {
+	if err := expectMessage(c, msgSocketsReceived); err != nil {
 		return err
 	}
 
@@ -309,7 +309,7 @@ func sendSocket(c *net.UnixConn, name string, sock syscall.Conn) error {
 	var sendErr error
 	_ = c.SetWriteDeadline(time.Now().Add(messageTimeout))
 	_ = raw.Control(func(fd uintptr) { // not File(), which would make the socket blocking in both processes
-		_, _, sendErr = c.WriteMsgUnix([]byte(msgSocket+name), unix.UnixRights(int(fd)), nil)
+		_, _, sendErr = c.WriteMsgUnix([]byte(msgSocketPrefix+name), unix.UnixRights(int(fd)), nil)
 	})
 	return sendErr
 }
@@ -331,8 +331,8 @@ func expectMessage(c *net.UnixConn, want string) error {
 	return err
 }
 
-// isGone reports whether an error says that the other process has ended.
-func isGone(err error) bool {
+// isPeerGone reports whether an error says that the other process has ended.
+func isPeerGone(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
