@@ -155,7 +155,7 @@ func (s socket) readTable(t *Table) error {
 	if err := s.getOption(optGetEntries, request); err != nil {
 		return err
 	}
-	return t.decode(hookOffsets{Valid: info.Valid, First: info.First}, entries)
+	return t.decode(tableLayout{Valid: info.Valid, First: info.First}, entries)
 }
 
 // replaceTable writes t to the kernel in one step, and then restores the counters of the rules that were kept.
@@ -184,8 +184,8 @@ func (s socket) replaceTable(t *Table) error {
 	// The new table starts with zero counters. Add the old values to the rules that were kept.
 	request, counters := t.newListRequest(h.Entries, counterSize*len(rules))
 	for i, r := range rules {
-		if r.index > 0 { // the position in the old table, from 1; a new rule has 0
-			copy(counters[counterSize*i:], oldCounters[counterSize*(r.index-1):counterSize*r.index])
+		if r.originalPosition > 0 { // the position in the old table, from 1; a new rule has 0
+			copy(counters[counterSize*i:], oldCounters[counterSize*(r.originalPosition-1):counterSize*r.originalPosition])
 		}
 	}
 	return s.setOption(optAddCounters, request)

@@ -23,8 +23,8 @@ type Chain struct {
 	Name  string
 	Rules []Rule
 
-	hook     int  // the index in builtinChains plus 1; 0 for a user-defined chain
-	lastRule Rule // the policy, or the return to the calling chain
+	hookNumber int  // the index in builtinChains plus 1; 0 for a user-defined chain
+	lastRule   Rule // the policy, or the return to the calling chain
 }
 
 // builtinChains has the names of the built-in chains, in the order of their hooks.
@@ -34,8 +34,8 @@ var builtinChains = [...]string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POS
 type Rule struct {
 	JumpTarget string // the chain to which the rule leads; empty if it has another target
 
-	entry []byte // struct ipt_entry, with matches and target
-	index int    // the position among the entries that were read, from 1; 0 for a new rule
+	entry            []byte // struct ipt_entry, with matches and target
+	originalPosition int    // the position among the entries that were read, from 1; 0 for a new rule
 }
 
 // The parts of an entry.
@@ -48,7 +48,7 @@ const (
 )
 
 // entryLayout has the offsets of the fields of an ipt_entry. The field next_offset directly follows target_offset.
-type entryLayout struct{ protocol, target, size int }
+type entryLayout struct{ protocolOffset, targetFieldOffset, fixedSize int }
 
 func (t *Table) entryLayout() entryLayout {
 	if t.IPv6 {
@@ -96,7 +96,7 @@ func (t *Table) JumpRule(chain string) Rule {
 // RuleHasMatch reports whether r contains the match m. The matches lie between the entry's fixed part and its target.
 func (t *Table) RuleHasMatch(r Rule, m Match) bool {
 	l := t.entryLayout()
-	return bytes.Contains(r.entry[l.size:byteOrder.Uint16(r.entry[l.target:])], m.appendTo(nil))
+	return bytes.Contains(r.entry[l.fixedSize:byteOrder.Uint16(r.entry[l.targetFieldOffset:])], m.appendTo(nil))
 }
 
 func encodeVerdict(v int32) []byte { return byteOrder.AppendUint32(nil, uint32(v)) }
@@ -115,17 +115,17 @@ func (m Match) appendTo(b []byte) []byte {
 // means the standard target, whose info is a verdict.
 func (t *Table) newRule(protocol uint8, m *Match, target string, info []byte) Rule {
 	l := t.entryLayout()
-	e := make([]byte, l.size)
-	byteOrder.PutUint16(e[l.protocol:], uint16(protocol))
+	e := make([]byte, l.fixedSize)
+	byteOrder.PutUint16(e[l.protocolOffset:], uint16(protocol))
 	if t.IPv6 && protocol != 0 {
-		e[l.protocol+3] = 1 // IP6T_F_PROTO
+		e[l.protocolOffset+3] = 1 // IP6T_F_PROTO
 	}
 	if m != nil {
 		e = m.appendTo(e)
 	}
-	byteOrder.PutUint16(e[l.target:], uint16(len(e))) // target_offset
+	byteOrder.PutUint16(e[l.targetFieldOffset:], uint16(len(e))) // target_offset
 	e = Match{Name: target, Info: info}.appendTo(e)
-	byteOrder.PutUint16(e[l.target+2:], uint16(len(e))) // next_offset
+	byteOrder.PutUint16(e[l.targetFieldOffset+2:], uint16(len(e))) // next_offset
 	return Rule{entry: e}
 }
 
@@ -142,7 +142,7 @@ func cString(b []byte) string {
 }
 
 func (t *Table) ruleTarget(r Rule) (name string, info []byte) {
-	x := r.entry[byteOrder.Uint16(r.entry[t.entryLayout().target:]):]
+	x := r.entry[byteOrder.Uint16(r.entry[t.entryLayout().targetFieldOffset:]):]
 	return cString(x[2 : extensionHeaderSize-1]), x[extensionHeaderSize:]
 }
 
@@ -154,8 +154,8 @@ func (t *Table) ruleVerdict(r Rule) (v int32, standard bool) {
 	return 0, false
 }
 
-// hookOffsets says where the built-in chains start and end among the entries.
-type hookOffsets struct {
+// tableLayout says where the built-in chains start and end among the entries.
+type tableLayout struct {
 	Valid       uint32
 	Entries     uint32
 	Size        uint32
@@ -163,25 +163,25 @@ type hookOffsets struct {
 }
 
 // decode fills the table from the kernel's flat list of entries. The kernel has checked their sizes.
-func (t *Table) decode(h hookOffsets, entries []byte) error {
-	starts := map[int]*Chain{} // user-defined chains, by the offset of their first rule
-	leadsTo := map[int]int{}   // jump offsets, by the index of the rule
+func (t *Table) decode(h tableLayout, entries []byte) error {
+	chainsByOffset := map[int]*Chain{} // user-defined chains, by the offset of their first rule
+	jumpOffsets := map[int]int{}       // jump offsets, by the index of the rule
 	var c *Chain
 	for offset := 0; offset < len(entries); {
 		t.entryCount++
-		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().target+2:])) // adds the entry's next_offset
-		r := Rule{entry: entries[offset:next], index: t.entryCount}
+		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().targetFieldOffset+2:])) // adds the entry's next_offset
+		r := Rule{entry: entries[offset:next], originalPosition: t.entryCount}
 		// A built-in chain has no header entry. It starts at the offset of its hook.
 		for i, name := range builtinChains {
 			if h.Valid&(1<<i) != 0 && int(h.First[i]) == offset {
-				c = &Chain{Name: name, hook: i + 1}
+				c = &Chain{Name: name, hookNumber: i + 1}
 				t.Chains = append(t.Chains, c)
 			}
 		}
 
 		// A jump to the next entry is a rule without a target, which only counts packets.
 		if v, standard := t.ruleVerdict(r); standard && v >= 0 && int(v) != next {
-			leadsTo[r.index] = int(v)
+			jumpOffsets[r.originalPosition] = int(v)
 		}
 
 		// An ERROR entry is the header of a user-defined chain, except for the last one, which ends the table.
@@ -189,7 +189,7 @@ func (t *Table) decode(h hookOffsets, entries []byte) error {
 		case name == errorTarget && next < len(entries):
 			c = &Chain{Name: cString(info)}
 			t.Chains = append(t.Chains, c)
-			starts[next] = c
+			chainsByOffset[next] = c
 		case name != errorTarget && c != nil:
 			c.Rules = append(c.Rules, r)
 		}
@@ -206,22 +206,22 @@ func (t *Table) decode(h hookOffsets, entries []byte) error {
 		c.Rules = c.Rules[:last]
 
 		for i, r := range c.Rules {
-			offset, jumps := leadsTo[r.index]
+			offset, jumps := jumpOffsets[r.originalPosition]
 			if !jumps {
 				continue
 			}
-			if starts[offset] == nil {
+			if chainsByOffset[offset] == nil {
 				return errors.New("a rule leads into the middle of a chain")
 			}
-			c.Rules[i].JumpTarget = starts[offset].Name
+			c.Rules[i].JumpTarget = chainsByOffset[offset].Name
 		}
 	}
 	return nil
 }
 
 // encode is the reverse of decode. rules has the rule of each entry.
-func (t *Table) encode() (h hookOffsets, entries []byte, rules []Rule, err error) {
-	starts := map[string]uint32{}
+func (t *Table) encode() (h tableLayout, entries []byte, rules []Rule, err error) {
+	chainOffsets := map[string]uint32{}
 	add := func(added ...Rule) {
 		for _, r := range added {
 			rules = append(rules, r)
@@ -231,14 +231,14 @@ func (t *Table) encode() (h hookOffsets, entries []byte, rules []Rule, err error
 
 	// Put all entries in order. h.Size is the offset of the next one. Only user-defined chains (hook 0) have a header.
 	for _, c := range t.Chains {
-		if c.hook == 0 {
+		if c.hookNumber == 0 {
 			add(t.chainHeader(c.Name))
 		}
-		starts[c.Name] = h.Size
+		chainOffsets[c.Name] = h.Size
 		add(c.Rules...)
-		if i := c.hook - 1; i >= 0 {
+		if i := c.hookNumber - 1; i >= 0 {
 			h.Valid |= 1 << i
-			h.First[i] = starts[c.Name]
+			h.First[i] = chainOffsets[c.Name]
 			h.Last[i] = h.Size
 		}
 		add(c.lastRule)
@@ -253,7 +253,7 @@ func (t *Table) encode() (h hookOffsets, entries []byte, rules []Rule, err error
 			continue // not a jump
 		}
 
-		to, exists := starts[r.JumpTarget]
+		to, exists := chainOffsets[r.JumpTarget]
 		if r.JumpTarget == "" {
 			to = uint32(len(entries)) // a rule that only counts packets jumps to the next entry
 		} else if !exists {
