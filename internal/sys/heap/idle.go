@@ -12,8 +12,8 @@ const (
 	checkInterval = 5 * time.Second
 	// A process is idle if it allocates at most maxIdleAllocBytes in one checkInterval.
 	maxIdleAllocBytes = 10 << 20
-	// An idle process collects when it has allocated its live heap divided by garbageDivisor.
-	garbageDivisor = 5
+	// An idle process collects when it has allocated its live heap divided by liveToGarbageRatio.
+	liveToGarbageRatio = 5
 	// maxCollectionInterval is a little less than the two minutes after which Go would collect by itself, without
 	// returning pages to the system.
 	maxCollectionInterval = 100 * time.Second
@@ -25,22 +25,22 @@ const (
 // the pages never become free. After a collection, however, Go first reuses the pages that it filled most recently.
 // With frequent collections those pages are enough, and the nearly empty ones can drain.
 func ReleaseWhenIdle(ctx context.Context) error {
-	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes}.run(ctx)
+	return idleCollector{maxTickBytesForEarlyGC: maxIdleAllocBytes}.run(ctx)
 }
 
 // ReleaseAfterBursts is like ReleaseWhenIdle, but collects early only after a burst, or while the process is almost
 // completely idle. Otherwise the collections would add to the CPU cost of a steady flow of changes.
 func ReleaseAfterBursts(ctx context.Context) error {
-	return idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes / 4}.run(ctx)
+	return idleCollector{maxTickBytesForEarlyGC: maxIdleAllocBytes / 4}.run(ctx)
 }
 
 // idleCollector decides at which ticks to collect.
 type idleCollector struct {
-	maxEarlyAllocBytes    uint64 // it collects early only if a tick allocates at most this much
-	allocatedAtTick       uint64 // total allocations at the last tick
-	allocatedAtCollection uint64 // total allocations at the last collection
-	sawBurst              bool   // since the last collection
-	sinceCollection       time.Duration
+	maxTickBytesForEarlyGC uint64 // it collects early only if a tick allocates at most this much
+	allocatedAtTick        uint64 // total allocations at the last tick
+	allocatedAtCollection  uint64 // total allocations at the last collection
+	sawBurst               bool   // since the last collection
+	timeSinceCollection    time.Duration
 }
 
 func (c idleCollector) run(ctx context.Context) error {
@@ -69,20 +69,20 @@ func (c *idleCollector) shouldCollect(allocated, live uint64) bool {
 	inTick := allocated - c.allocatedAtTick
 	idle := inTick <= maxIdleAllocBytes
 	c.allocatedAtTick = allocated
-	c.sinceCollection += checkInterval
+	c.timeSinceCollection += checkInterval
 	if !idle {
 		c.sawBurst = true
 		return false
 	}
 
-	enoughGarbage := allocated-c.allocatedAtCollection >= live/garbageDivisor
-	collectEarly := enoughGarbage && (inTick <= c.maxEarlyAllocBytes || c.sawBurst)
-	if !collectEarly && c.sinceCollection < maxCollectionInterval {
+	enoughGarbage := allocated-c.allocatedAtCollection >= live/liveToGarbageRatio
+	collectEarly := enoughGarbage && (inTick <= c.maxTickBytesForEarlyGC || c.sawBurst)
+	if !collectEarly && c.timeSinceCollection < maxCollectionInterval {
 		return false
 	}
 
 	c.allocatedAtCollection = allocated
-	c.sinceCollection = 0
+	c.timeSinceCollection = 0
 	c.sawBurst = false
 	return true
 }

@@ -18,7 +18,7 @@ func TestOnlyAnIdleProgramCollectsEarly(t *testing.T) {
 		{"a large heap, hardly more often than Go itself", 1000 * MB, 2 * MB, 6},
 		{"a busy program, never", 50 * MB, 11 * MB, 0},
 	} {
-		collector := idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes}
+		collector := idleCollector{maxTickBytesForEarlyGC: maxIdleAllocBytes}
 		got := 0
 		for i := range uint64(10 * time.Minute / checkInterval) {
 			if collector.shouldCollect((i+1)*c.perTick, c.live) {
@@ -32,7 +32,7 @@ func TestOnlyAnIdleProgramCollectsEarly(t *testing.T) {
 }
 
 func TestAnAgentCollectsAfterABurstButNotForSteadyChanges(t *testing.T) {
-	collector := idleCollector{maxEarlyAllocBytes: maxIdleAllocBytes / 4}
+	collector := idleCollector{maxTickBytesForEarlyGC: maxIdleAllocBytes / 4}
 	var allocated uint64
 	var got []int
 	for i, megabytes := range []uint64{9, 9, 9, 50, 50, 9, 9, 9, 2} {
