@@ -20,8 +20,8 @@ func TestOnlyIdleTimeCounts(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			ctx, cancel := withTimeout(t.Context(), c.timeout, func() activity {
-				return activity{min(time.Since(start), c.computes), time.Since(start) <= c.reads}
+			ctx, cancel := withTimeout(t.Context(), c.timeout, func() processActivity {
+				return processActivity{min(time.Since(start), c.computes), time.Since(start) <= c.reads}
 			})
 			defer cancel()
 			<-ctx.Done()
@@ -33,8 +33,8 @@ func TestOnlyIdleTimeCounts(t *testing.T) {
 }
 
 func TestTheWorkOfAProcessIsSeen(t *testing.T) {
-	before := readActivity(os.Getpid()).runnable
-	for start := time.Now(); readActivity(os.Getpid()).runnable < before+20*time.Millisecond; {
+	before := readActivity(os.Getpid()).runnableTime
+	for start := time.Now(); readActivity(os.Getpid()).runnableTime < before+20*time.Millisecond; {
 		if time.Since(start) > time.Minute {
 			t.Fatal("a process that spins counts as idle")
 		}
