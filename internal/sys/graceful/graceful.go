@@ -30,10 +30,10 @@ const (
 
 // Server wraps an http.Server to serve and shut it down. It is safe for concurrent use.
 type Server struct {
-	http     *http.Server
-	newConns sync.Map // the set of connections that have not sent a request yet
-	draining atomic.Bool
-	serving  sync.WaitGroup
+	http       *http.Server
+	newConns   sync.Map // the set of connections that have not sent a request yet
+	draining   atomic.Bool
+	serveLoops sync.WaitGroup
 
 	mu        sync.Mutex
 	listeners []net.Listener
@@ -92,10 +92,10 @@ func (d *Server) serve(l net.Listener, serve func(net.Listener) error) error {
 		return http.ErrServerClosed
 	}
 
-	d.serving.Add(1)
+	d.serveLoops.Add(1)
 	d.listeners = append(d.listeners, l)
 	d.mu.Unlock()
-	defer d.serving.Done()
+	defer d.serveLoops.Done()
 
 	err := serve(l)
 	if d.draining.Load() && errors.Is(err, net.ErrClosed) {
@@ -115,7 +115,7 @@ func (d *Server) Shutdown(ctx context.Context, linger time.Duration) error {
 	}
 	d.mu.Unlock()
 
-	d.serving.Wait() // from here on, all accepted connections are known
+	d.serveLoops.Wait() // from here on, all accepted connections are known
 	d.waitForFirstRequests(ctx, linger)
 	return d.http.Shutdown(ctx)
 }
@@ -141,12 +141,12 @@ func (d *Server) waitForFirstRequests(ctx context.Context, linger time.Duration)
 
 // allConnsHaveRequests reports whether every connection has sent a request.
 func (d *Server) allConnsHaveRequests() bool {
-	none := true
+	noNewConns := true
 	d.newConns.Range(func(any, any) bool {
-		none = false
+		noNewConns = false
 		return false
 	})
-	return none
+	return noNewConns
 }
 
 // Close closes all connections at once.
