@@ -51,7 +51,7 @@ func StartScope(ctx context.Context, name, description string, pids []int) error
 		dbus.PropPids(ids...),
 		newProperty("TasksMax", uint64(math.MaxUint64)),
 	}
-	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	return withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		// Ask systemd to keep the scope running after an OOM kill. Older versions refuse OOMPolicy for a scope, but never
 		// stop it for that reason, so retry without.
 		if startTransientUnit(ctx, conn, name, append(properties, newProperty("OOMPolicy", "continue"))) == nil {
@@ -73,7 +73,7 @@ type ShutdownUnit struct {
 
 // Start creates the service. No unit of its name may exist.
 func (u ShutdownUnit) Start(ctx context.Context) error {
-	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	return withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		// At shutdown, units stop in reverse order. "After" therefore keeps these units running until the script has ended.
 		after := []string{"network.target", "network-online.target", "nss-lookup.target", "remote-fs.target", "dbus.service"}
 		for _, pid := range u.PIDs {
@@ -102,7 +102,7 @@ func (u ShutdownUnit) Start(ctx context.Context) error {
 // Stop stops a unit if it is active. It does not wait for a unit that is stopping already, so the unit's own script may
 // call it.
 func Stop(ctx context.Context, name string) error {
-	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	return withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		state, err := conn.GetUnitPropertyContext(ctx, name, "ActiveState")
 		if err != nil {
 			return fmt.Errorf("read the state of %s: %w", name, err)
@@ -111,7 +111,7 @@ func Stop(ctx context.Context, name string) error {
 			return nil
 		}
 		return runJob(ctx, "stop "+name, func(result chan<- string) (int, error) {
-			return conn.StopUnitContext(ctx, name, jobMode, result)
+			return conn.StopUnitContext(ctx, name, jobModeImmediate, result)
 		})
 	})
 }
@@ -119,12 +119,12 @@ func Stop(ctx context.Context, name string) error {
 // StopServiceByPID begins to stop the service whose main process is pid, and reports whether such a service exists.
 // systemd then signals the process, and does not start it again, however it ends.
 func StopServiceByPID(ctx context.Context, pid int) (stopping bool, err error) {
-	err = withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+	err = withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
 		name, err := conn.GetUnitNameByPID(ctx, uint32(pid))
 		if err != nil {
 			return nil // the process has ended
 		}
-		stopping, err = stopServiceIf(ctx, conn, name, func(s serviceState) bool { return s.mainPID == pid })
+		stopping, err = stopServiceIf(ctx, conn, name, func(s serviceProcess) bool { return s.mainPID == pid })
 		return err
 	})
 	return stopping, err
@@ -133,30 +133,30 @@ func StopServiceByPID(ctx context.Context, pid int) (stopping bool, err error) {
 // StopServiceWithArgs begins to stop a service if its command has exactly these arguments, unless this process is the
 // service itself. Stopping also cancels a pending restart.
 func StopServiceWithArgs(ctx context.Context, name string, args ...string) error {
-	return withConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
-		_, err := stopServiceIf(ctx, conn, name, func(s serviceState) bool {
+	return withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
+		_, err := stopServiceIf(ctx, conn, name, func(s serviceProcess) bool {
 			return s.mainPID != os.Getpid() && len(s.argv) > 0 && slices.Equal(s.argv[1:], args)
 		})
 		return err
 	})
 }
 
-// serviceState is the main process of a service unit. It is zero for other kinds of unit.
-type serviceState struct {
+// serviceProcess is the main process of a service unit. It is zero for other kinds of unit.
+type serviceProcess struct {
 	mainPID int
 	argv    []string
 }
 
 // stopServiceIf begins to stop a running service if it matches. It skips a service that is already stopping, because
 // the caller may be its ExecStop command.
-func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serviceState) bool) (bool, error) {
+func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches func(serviceProcess) bool) (bool, error) {
 	unit, err := conn.GetAllPropertiesContext(ctx, name)
 	if err != nil {
 		return false, fmt.Errorf("read the state of %s: %w", name, err)
 	}
 
 	pid, _ := unit["MainPID"].(uint32)
-	s := serviceState{mainPID: int(pid)}
+	s := serviceProcess{mainPID: int(pid)}
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
 		s.argv, _ = commands[0][1].([]string) // field 1 of the first command
 	}
@@ -164,20 +164,20 @@ func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches fu
 	if state := unit["ActiveState"]; (state != "active" && state != "activating") || !matches(s) {
 		return false, nil
 	}
-	if _, err := conn.StopUnitContext(ctx, name, jobMode, nil); err != nil {
+	if _, err := conn.StopUnitContext(ctx, name, jobModeImmediate, nil); err != nil {
 		return false, fmt.Errorf("stop %s: %w", name, err)
 	}
 	return true, nil
 }
 
-// jobMode lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
-const jobMode = "ignore-dependencies"
+// jobModeImmediate lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
+const jobModeImmediate = "ignore-dependencies"
 
 // startTransientUnit creates a unit that systemd forgets as soon as it has ended, even after a failure.
 func startTransientUnit(ctx context.Context, conn *dbus.Conn, name string, properties []dbus.Property) error {
 	properties = append(properties, newProperty("CollectMode", "inactive-or-failed"))
 	return runJob(ctx, "start "+name, func(result chan<- string) (int, error) {
-		return conn.StartTransientUnitContext(ctx, name, jobMode, properties, result)
+		return conn.StartTransientUnitContext(ctx, name, jobModeImmediate, properties, result)
 	})
 }
 
@@ -198,7 +198,7 @@ func runJob(ctx context.Context, action string, queue func(result chan<- string)
 	}
 }
 
-func withConn(ctx context.Context, f func(context.Context, *dbus.Conn) error) error {
+func withDBusConn(ctx context.Context, f func(context.Context, *dbus.Conn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	conn, err := dbus.NewWithContext(ctx)
