@@ -63,9 +63,9 @@ func (c Client) Dial(ctx context.Context, t Target) (net.Conn, error) {
 	}
 
 	if t.Protocol == "udp" {
-		return newDatagramConn(stream{conn, res.Body}), nil
+		return newDatagramConn(upgradedConn{conn, res.Body}), nil
 	}
-	return stream{conn, res.Body}, nil
+	return upgradedConn{conn, res.Body}, nil
 }
 
 // post sends a request to the Service's connect subresource. Any status other than want becomes an error with the API's

@@ -12,16 +12,16 @@ import (
 	"minato/internal/sys/portforward"
 )
 
-// stream is an upgraded connection. It is a portforward.Stream.
-type stream struct {
+// upgradedConn is an upgraded connection. It is a portforward.Stream.
+type upgradedConn struct {
 	net.Conn
 	reader io.Reader // reads Conn, after the bytes that HTTP has buffered
 }
 
-func (s stream) Read(p []byte) (int, error) { return s.reader.Read(p) }
+func (s upgradedConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
 
 // socket returns the connection below TLS.
-func (s stream) socket() net.Conn {
+func (s upgradedConn) socket() net.Conn {
 	if c, ok := s.Conn.(*tls.Conn); ok {
 		return c.NetConn()
 	}
@@ -30,11 +30,11 @@ func (s stream) socket() net.Conn {
 
 // Close closes the socket without TLS's close_notify alert, because the peer would take an aborted connection for a
 // finished one.
-func (s stream) Close() error { return s.socket().Close() }
+func (s upgradedConn) Close() error { return s.socket().Close() }
 
 // CloseWrite half-closes the connection. It prefers TLS's close_notify alert, which passes every proxy. It falls back
 // to TCP, because TLS gives up on the alert if the peer reads slowly.
-func (s stream) CloseWrite() error {
+func (s upgradedConn) CloseWrite() error {
 	for _, c := range []net.Conn{s.Conn, s.socket()} {
 		if c, ok := c.(interface{ CloseWrite() error }); ok && c.CloseWrite() == nil {
 			return nil
@@ -43,7 +43,7 @@ func (s stream) CloseWrite() error {
 	return s.Close()
 }
 
-func (s stream) SetLinger(seconds int) error {
+func (s upgradedConn) SetLinger(seconds int) error {
 	if c, ok := s.socket().(portforward.Stream); ok {
 		return c.SetLinger(seconds)
 	}
@@ -55,11 +55,11 @@ const lengthPrefixSize = 2
 
 // datagramConn carries UDP datagrams over a stream, one for each Read and Write.
 type datagramConn struct {
-	stream
+	upgradedConn
 	buffer *bufio.Reader
 }
 
-func newDatagramConn(s stream) datagramConn {
+func newDatagramConn(s upgradedConn) datagramConn {
 	return datagramConn{s, bufio.NewReaderSize(s, lengthPrefixSize+portforward.MaxDatagramSize)}
 }
 
@@ -84,7 +84,7 @@ func (d datagramConn) Write(p []byte) (int, error) {
 	_ = d.SetWriteDeadline(time.Now().Add(writeTimeout))
 	frame := binary.BigEndian.AppendUint16(nil, uint16(len(p)))
 	frame = append(frame, p...)
-	if _, err := d.stream.Write(frame); err != nil {
+	if _, err := d.upgradedConn.Write(frame); err != nil {
 		d.Close() // a part of the datagram may be sent
 		return 0, err
 	}

@@ -44,9 +44,9 @@ var (
 type Server struct {
 	Services ServiceDialer
 
-	mu          sync.Mutex
-	open        int
-	byNamespace map[string]int
+	mu               sync.Mutex
+	openConns        int
+	connsByNamespace map[string]int
 }
 
 // Serve handles a request for a Service, and returns when the connection closes, or soon after ctx is canceled. If it
@@ -69,10 +69,10 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	if err != nil || !knownProtocol || r.Header.Get("Upgrade") != upgradeProtocol {
 		return ErrBadRequest
 	}
-	if !s.adjustCount(namespace, 1) {
+	if !s.adjustConnCount(namespace, 1) {
 		return ErrTooManyConnections
 	}
-	defer s.adjustCount(namespace, -1)
+	defer s.adjustConnCount(namespace, -1)
 
 	backend, err := s.Services.Dial(r.Context(), t)
 	if err != nil {
@@ -93,7 +93,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(shutdownGracePeriod, end) })()
 
-	client := stream{Conn: conn, reader: buffered}
+	client := upgradedConn{Conn: conn, reader: buffered}
 	if t.Protocol == "tcp" {
 		portforward.Pipe(open, client, backend.(portforward.Stream), portforward.UntrustedHalfCloseTimeout)
 	} else {
@@ -102,22 +102,22 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	return nil
 }
 
-// adjustCount changes the number of a namespace's connections, unless that would exceed a limit.
-func (s *Server) adjustCount(namespace string, change int) bool {
+// adjustConnCount changes the number of a namespace's connections, unless that would exceed a limit.
+func (s *Server) adjustConnCount(namespace string, change int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.open+change > maxConnections || s.byNamespace[namespace]+change > maxConnectionsPerNamespace {
+	if s.openConns+change > maxConnections || s.connsByNamespace[namespace]+change > maxConnectionsPerNamespace {
 		return false
 	}
-	if s.byNamespace == nil {
-		s.byNamespace = map[string]int{}
+	if s.connsByNamespace == nil {
+		s.connsByNamespace = map[string]int{}
 	}
 
-	s.open += change
-	s.byNamespace[namespace] += change
-	if s.byNamespace[namespace] == 0 {
-		delete(s.byNamespace, namespace)
+	s.openConns += change
+	s.connsByNamespace[namespace] += change
+	if s.connsByNamespace[namespace] == 0 {
+		delete(s.connsByNamespace, namespace)
 	}
 	return true
 }

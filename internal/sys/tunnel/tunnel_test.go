@@ -167,14 +167,14 @@ func TestTheClusterHasALimitAndAnEndMakesRoom(t *testing.T) {
 		return s.Serve(t.Context(), httptest.NewRecorder(), r, "a", "web")
 	}
 	for i := range maxConnections - 1 {
-		s.adjustCount(fmt.Sprint(i), 1)
+		s.adjustConnCount(fmt.Sprint(i), 1)
 	}
 	for range 2 {
 		if err := serve(); err == nil || errors.Is(err, ErrTooManyConnections) {
 			t.Errorf("got %v, want the error of Dial", err)
 		}
 	}
-	if s.adjustCount("b", 1); !errors.Is(serve(), ErrTooManyConnections) {
+	if s.adjustConnCount("b", 1); !errors.Is(serve(), ErrTooManyConnections) {
 		t.Error("the limit does not hold")
 	}
 }
