@@ -36,16 +36,16 @@ type udpRelay struct {
 
 	mu       sync.Mutex
 	closed   bool
-	sessions map[netip.AddrPort]*session // by client
-	wg       sync.WaitGroup              // the goroutines of the sessions
+	sessions map[netip.AddrPort]*udpSession // by client
+	wg       sync.WaitGroup                 // the goroutines of the sessions
 }
 
-type session struct {
+type udpSession struct {
 	net.Conn
 	lastUsed atomic.Int64 // time of the last datagram, in nanoseconds since 1970
 }
 
-func (c *session) touch() { c.lastUsed.Store(time.Now().UnixNano()) }
+func (c *udpSession) touch() { c.lastUsed.Store(time.Now().UnixNano()) }
 
 // ServeUDP forwards the datagrams of conn in the background. Closing the result stops that, and closes conn.
 func (f *Forwarder) ServeUDP(conn net.PacketConn, dial DialFunc) io.Closer {
@@ -54,7 +54,7 @@ func (f *Forwarder) ServeUDP(conn net.PacketConn, dial DialFunc) io.Closer {
 		conn:      conn,
 		dial:      dial,
 		done:      make(chan struct{}),
-		sessions:  map[netip.AddrPort]*session{},
+		sessions:  map[netip.AddrPort]*udpSession{},
 	}
 	f.wg.Go(r.run)
 	return r
@@ -84,7 +84,7 @@ func (r *udpRelay) run() {
 		if err == nil {
 			err = r.forwardToBackend(from.(*net.UDPAddr).AddrPort(), buf[:n])
 		}
-		if err != nil && !r.forwarder.backOff(r.conn.LocalAddr(), err) {
+		if err != nil && !r.forwarder.reportAndBackOff(r.conn.LocalAddr(), err) {
 			return
 		}
 	}
@@ -108,7 +108,7 @@ func (r *udpRelay) forwardToBackend(client netip.AddrPort, datagram []byte) erro
 
 // sessionFor returns the session of a client, and creates it if necessary. It returns nil and no error if dial returns
 // ErrNoTarget.
-func (r *udpRelay) sessionFor(client netip.AddrPort) (*session, error) {
+func (r *udpRelay) sessionFor(client netip.AddrPort) (*udpSession, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -127,7 +127,7 @@ func (r *udpRelay) sessionFor(client netip.AddrPort) (*session, error) {
 		return nil, err
 	}
 
-	c := &session{Conn: conn}
+	c := &udpSession{Conn: conn}
 	c.touch()
 	r.sessions[client] = c
 	r.wg.Go(func() { r.forwardReplies(client, c) })
@@ -135,7 +135,7 @@ func (r *udpRelay) sessionFor(client netip.AddrPort) (*session, error) {
 }
 
 // forwardReplies forwards the replies to a client, until neither side has sent anything for some time.
-func (r *udpRelay) forwardReplies(client netip.AddrPort, c *session) {
+func (r *udpRelay) forwardReplies(client netip.AddrPort, c *udpSession) {
 	defer r.closeSession(client, c)
 
 	to := net.UDPAddrFromAddrPort(client)
@@ -168,7 +168,7 @@ func (r *udpRelay) isClosed() bool {
 	return r.closed
 }
 
-func (r *udpRelay) closeSession(client netip.AddrPort, c *session) {
+func (r *udpRelay) closeSession(client netip.AddrPort, c *udpSession) {
 	c.Close()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -180,7 +180,7 @@ func (r *udpRelay) closeSession(client netip.AddrPort, c *session) {
 // evictIdlestSession ends the session that was idle for the longest time. The caller holds the mutex.
 func (r *udpRelay) evictIdlestSession() {
 	var client netip.AddrPort
-	var idlest *session
+	var idlest *udpSession
 	for a, c := range r.sessions {
 		if idlest == nil || c.lastUsed.Load() < idlest.lastUsed.Load() {
 			client = a

@@ -83,7 +83,7 @@ func (f *Forwarder) ServeTCP(l net.Listener, dial DialFunc) {
 				return
 			case err == nil:
 				f.wg.Go(func() { f.forwardConn(c.(Stream), dial) })
-			case !f.backOff(l.Addr(), err):
+			case !f.reportAndBackOff(l.Addr(), err):
 				return
 			}
 		}
@@ -111,15 +111,15 @@ func Pipe(ctx context.Context, a, b Stream, halfCloseTimeout time.Duration) {
 	defer context.AfterFunc(ctx, closeBoth)()
 
 	var both sync.WaitGroup
-	both.Go(func() { copyTo(a, b, halfCloseTimeout) })
-	both.Go(func() { copyTo(b, a, halfCloseTimeout) })
+	both.Go(func() { copyOneDirection(a, b, halfCloseTimeout) })
+	both.Go(func() { copyOneDirection(b, a, halfCloseTimeout) })
 	both.Wait()
 }
 
-// copyTo copies one direction of a connection, while another copyTo copies the opposite one. The direction that ends
+// copyOneDirection copies one direction of a connection, while another copyOneDirection copies the opposite one. The direction that ends
 // first sets a read deadline for the other, which then ends once it has been idle for halfCloseTimeout. An error closes
 // both connections, so that neither side waits for the other.
-func copyTo(to, from Stream, halfCloseTimeout time.Duration) {
+func copyOneDirection(to, from Stream, halfCloseTimeout time.Duration) {
 	n, err := io.Copy(to, from)
 
 	// A timeout means that the opposite direction has ended. Extend the deadline as long as data still flows here.
@@ -142,8 +142,8 @@ func copyTo(to, from Stream, halfCloseTimeout time.Duration) {
 	}
 }
 
-// backOff reports a temporary error, and waits a moment. It returns false if the Forwarder is shutting down.
-func (f *Forwarder) backOff(port net.Addr, err error) bool {
+// reportAndBackOff reports a temporary error, and waits a moment. It returns false if the Forwarder is shutting down.
+func (f *Forwarder) reportAndBackOff(port net.Addr, err error) bool {
 	if f.ctx.Err() != nil {
 		return false
 	}
