@@ -22,14 +22,14 @@ import (
 
 // Client sends requests to the control socket of a running instance.
 type Client struct {
-	http http.Client
-	base *url.URL
+	http    http.Client
+	baseURL *url.URL
 }
 
 // NewClient returns a Client for the unix socket. It connects at the first request.
 func NewClient(socket string) *Client {
 	return &Client{
-		base: &url.URL{Scheme: "http", Host: "minato"},
+		baseURL: &url.URL{Scheme: "http", Host: "minato"},
 		http: http.Client{Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "unix", socket)
@@ -44,7 +44,7 @@ func NewAPIClient(api *url.URL, transport http.RoundTripper) *Client {
 	base := *api
 	base.Path = path.Join("/", api.Path, APIPath)
 	base.RawPath = ""
-	return &Client{http: http.Client{Transport: transport}, base: &base}
+	return &Client{http: http.Client{Transport: transport}, baseURL: &base}
 }
 
 // ErrNotRunning means that no instance listens on the control socket.
@@ -74,9 +74,9 @@ func (c *Client) DashboardHandler() http.Handler {
 		FlushInterval: -1, // pass on events at once
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL = &url.URL{
-				Scheme:   c.base.Scheme,
-				Host:     c.base.Host,
-				Path:     c.base.Path + "/dashboard" + path.Clean("/"+r.In.URL.Path),
+				Scheme:   c.baseURL.Scheme,
+				Host:     c.baseURL.Host,
+				Path:     c.baseURL.Path + "/dashboard" + path.Clean("/"+r.In.URL.Path),
 				RawQuery: r.In.URL.RawQuery,
 			}
 			// Drop the visitor's headers. The API would obey some, such as Impersonate-User.
@@ -156,7 +156,7 @@ func requestJSON[T any](
 
 // do sends a request. If the status is not 200, the response body becomes the text of the error.
 func (c *Client) do(ctx context.Context, method, path string, q url.Values, body io.Reader) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.base.String()+path+"?"+q.Encode(), body)
+	req, err := http.NewRequestWithContext(ctx, method, c.baseURL.String()+path+"?"+q.Encode(), body)
 	if err != nil {
 		return nil, fmt.Errorf("ask the instance: %w", err)
 	}

@@ -28,7 +28,7 @@ func ServeInContainer(ctx context.Context, b Backend) error {
 		return fmt.Errorf("open the control socket: %w", err)
 	}
 	defer l.Close()
-	return serveRoutes(ctx, sameUserListener{l}, withProfiles(b.podRoutes()))
+	return serveRoutes(ctx, sameUserListener{l}, withProfiles(b.commonReadOnlyRoutes()))
 }
 
 // sameUserListener closes connections from other users and containers. An abstract socket has no file mode to do that.

@@ -132,8 +132,8 @@ func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error
 	return nil
 }
 
-// podRoutes returns the read-only routes that the pods of a cluster serve too.
-func (b Backend) podRoutes() *http.ServeMux {
+// commonReadOnlyRoutes returns the read-only routes that the pods of a cluster serve too.
+func (b Backend) commonReadOnlyRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {
 		return b.Status(r.Context(), q, w)
@@ -166,7 +166,7 @@ const APIPath = "/minato"
 // ReadOnlyMux returns the routes for the dashboard, status, show, diff and flows. The caller must authorize the
 // requests.
 func (b Backend) ReadOnlyMux() *http.ServeMux {
-	mux := b.podRoutes()
+	mux := b.commonReadOnlyRoutes()
 	mux.HandleFunc("GET /nodes", jsonHandler(func(r *http.Request) (any, error) { return b.Nodes(r.Context()) }))
 	if b.Dashboard != nil {
 		mux.Handle("GET /dashboard/", http.StripPrefix("/dashboard", b.Dashboard))
