@@ -21,10 +21,10 @@ const MaxCommentLen = 250
 // Batch is a list of changes that is applied as one transaction. Conn.Commit returns the first error made while
 // building the batch, so the code that builds it needs no error handling. Only one goroutine may use a Batch.
 type Batch struct {
-	buf        attrs
-	count      int // messages, without those that begin and end the batch
-	lastOffset int // where the last message starts in buf
-	err        error
+	buf               attrs
+	messageCount      int // messages, without those that begin and end the batch
+	lastMessageOffset int // where the last message starts in buf
+	err               error
 }
 
 // NewBatch starts an empty batch.
@@ -54,7 +54,7 @@ func (b *Batch) ExpectGeneration(id uint32) { binary.BigEndian.PutUint32(b.buf[g
 func (b *Batch) ExpectedGeneration() uint32 { return binary.BigEndian.Uint32(b.buf[generationOffset:]) }
 
 // Len returns the number of messages.
-func (b *Batch) Len() int { return b.count }
+func (b *Batch) Len() int { return b.messageCount }
 
 // Err returns the first error made while building the batch.
 func (b *Batch) Err() error { return b.err }
@@ -62,7 +62,7 @@ func (b *Batch) Err() error { return b.err }
 // Messages iterates over the messages of the batch, for fakes of the kernel.
 func (b *Batch) Messages() iter.Seq[Message] { return decodeMessages(b.buf[firstMessageOffset:]) }
 
-func (b *Batch) failf(format string, a ...any) {
+func (b *Batch) recordErrorf(format string, a ...any) {
 	if b.err == nil {
 		b.err = fmt.Errorf("build a batch for nf_tables: "+format, a...)
 	}
@@ -71,14 +71,14 @@ func (b *Batch) failf(format string, a ...any) {
 // addMessage appends a message. names has the name of the table, and optionally that of an object in the table.
 // Sequence numbers start at 1, because the batch itself has 0.
 func (b *Batch) addMessage(op, flags uint16, f Family, names []string, body ...attrs) {
-	b.count++
-	b.lastOffset = len(b.buf)
-	b.buf.add(encodeMessage(nftablesSubsystem|op, flags, uint32(b.count), f, nil))
+	b.messageCount++
+	b.lastMessageOffset = len(b.buf)
+	b.buf.add(encodeMessage(nftablesSubsystem|op, flags, uint32(b.messageCount), f, nil))
 	for i, name := range names {
 		if name == "" || len(name) > 127 { // NFT_NAME_MAXLEN is 256, nft takes 128
-			b.failf("bad name %q", name)
+			b.recordErrorf("bad name %q", name)
 		}
-		b.buf.add(stringAttr(nameAttr(op, i), name))
+		b.buf.add(stringAttr(nameAttrType(op, i), name))
 	}
 	b.buf.add(body...)
 	b.finishMessage()
@@ -86,11 +86,11 @@ func (b *Batch) addMessage(op, flags uint16, f Family, names []string, body ...a
 
 // finishMessage writes the length of the last message.
 func (b *Batch) finishMessage() {
-	binary.NativeEndian.PutUint32(b.buf[b.lastOffset:], uint32(len(b.buf)-b.lastOffset))
+	binary.NativeEndian.PutUint32(b.buf[b.lastMessageOffset:], uint32(len(b.buf)-b.lastMessageOffset))
 }
 
-// nameAttr returns the type of the attribute with the name of the table (0) or of the object in it (1).
-func nameAttr(op uint16, i int) uint16 {
+// nameAttrType returns the type of the attribute with the name of the table (0) or of the object in it (1).
+func nameAttrType(op uint16, i int) uint16 {
 	if i == 1 && (op == unix.NFT_MSG_NEWCHAIN || op == unix.NFT_MSG_DELCHAIN) {
 		return unix.NFTA_CHAIN_NAME
 	}
@@ -100,7 +100,7 @@ func nameAttr(op uint16, i int) uint16 {
 // AddTable creates a table. An existing table stays as it is.
 func (b *Batch) AddTable(t Table) {
 	b.addMessage(unix.NFT_MSG_NEWTABLE, unix.NLM_F_CREATE, t.Family, []string{t.Name},
-		commentAttr(tableUserdata, t.Comment))
+		commentAttr(attrTableUserdata, t.Comment))
 }
 
 // DeleteTable deletes a table with all its contents. The table must exist.
@@ -145,7 +145,7 @@ func (b *Batch) AddRuleAfter(r, previous Rule) {
 // addRule adds a rule. position is NLM_F_APPEND or 0, and more holds further attributes.
 func (b *Batch) addRule(r Rule, position uint16, more ...attrs) {
 	if len(r.Comment) > 128 {
-		b.failf("rule comment of %d bytes, 128 are allowed", len(r.Comment))
+		b.recordErrorf("rule comment of %d bytes, 128 are allowed", len(r.Comment))
 	}
 
 	var exprs attrs
@@ -165,7 +165,7 @@ func (b *Batch) addRule(r Rule, position uint16, more ...attrs) {
 // DeleteRule deletes the rule that has the handle r.Handle.
 func (b *Batch) DeleteRule(r Rule) {
 	if r.Handle == 0 {
-		b.failf("delete rule of chain %s without a handle", r.Chain)
+		b.recordErrorf("delete rule of chain %s without a handle", r.Chain)
 	}
 	b.addMessage(unix.NFT_MSG_DELRULE, 0, r.Family, []string{r.Table, r.Chain}, u64(unix.NFTA_RULE_HANDLE, r.Handle))
 }
@@ -186,10 +186,10 @@ func (b *Batch) AddSet(s Set) {
 		var fields attrs
 		for _, n := range s.FieldLens {
 			if n > 0 {
-				fields.add(nested(unix.NFTA_LIST_ELEM, u32(setFieldLen, n)))
+				fields.add(nested(unix.NFTA_LIST_ELEM, u32(attrSetFieldLen, n)))
 			}
 		}
-		desc.add(nested(setDescConcat, fields))
+		desc.add(nested(attrSetDescConcat, fields))
 	}
 
 	if desc != nil {
@@ -202,11 +202,11 @@ func (b *Batch) AddSet(s Set) {
 	b.addMessage(unix.NFT_MSG_NEWSET, unix.NLM_F_CREATE, s.Family, []string{s.Table, s.Name},
 		u32(unix.NFTA_SET_FLAGS, s.Flags),
 		u32(unix.NFTA_SET_KEY_TYPE, s.KeyType), u32(unix.NFTA_SET_KEY_LEN, s.KeyLen), data, desc,
-		u32(unix.NFTA_SET_ID, b.count+1), timeout, attr(unix.NFTA_SET_USERDATA, byteOrders(s)))
+		u32(unix.NFTA_SET_ID, b.messageCount+1), timeout, attr(unix.NFTA_SET_USERDATA, encodeByteOrderHints(s)))
 }
 
-// byteOrders tells nft the byte order of keys and data. Without it, nft prints numbers with swapped bytes.
-func byteOrders(s Set) []byte {
+// encodeByteOrderHints tells nft the byte order of keys and data. Without it, nft prints numbers with swapped bytes.
+func encodeByteOrderHints(s Set) []byte {
 	order := func(t Type) uint32 {
 		if t == TypeMark || t == TypeIfName {
 			return 1 // the machine's byte order
@@ -251,9 +251,9 @@ func (b *Batch) addElementMessages(op, flags uint16, f Family, table, set string
 	for e := range es {
 		switch {
 		case len(e.Key) == 0 && !e.CatchAll:
-			b.failf("element without a key")
+			b.recordErrorf("element without a key")
 		case len(e.Comment) > MaxCommentLen:
-			b.failf("element comment of %d bytes, %d are allowed", len(e.Comment), MaxCommentLen)
+			b.recordErrorf("element comment of %d bytes, %d are allowed", len(e.Comment), MaxCommentLen)
 		}
 
 		if list == 0 {
@@ -276,7 +276,7 @@ func (a *attrs) appendElement(e *Element, withData bool) {
 	x := a.beginNested(unix.NFTA_LIST_ELEM)
 	switch {
 	case e.CatchAll:
-		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, elemCatchAll))
+		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, flagElemCatchAll))
 	case e.IntervalEnd:
 		a.add(u32(unix.NFTA_SET_ELEM_FLAGS, unix.NFT_SET_ELEM_INTERVAL_END))
 	}
@@ -285,7 +285,7 @@ func (a *attrs) appendElement(e *Element, withData bool) {
 		a.appendData(unix.NFTA_SET_ELEM_KEY, e.Key)
 	}
 	if e.KeyEnd != nil {
-		a.appendData(setElemKeyEnd, e.KeyEnd)
+		a.appendData(attrSetElemKeyEnd, e.KeyEnd)
 	}
 	if withData {
 		a.appendElementData(e)
@@ -315,10 +315,10 @@ func (a *attrs) appendElementData(e *Element) {
 // wireBytes returns the bytes to send. They include a request to acknowledge the last message, and the end of the
 // batch. The batch itself stays open, so it can be sent again, or grow.
 func (b *Batch) wireBytes() []byte {
-	flags := binary.NativeEndian.Uint16(b.buf[b.lastOffset+6:]) // nlmsg_flags of the last message
-	binary.NativeEndian.PutUint16(b.buf[b.lastOffset+6:], flags|unix.NLM_F_ACK)
+	flags := binary.NativeEndian.Uint16(b.buf[b.lastMessageOffset+6:]) // nlmsg_flags of the last message
+	binary.NativeEndian.PutUint16(b.buf[b.lastMessageOffset+6:], flags|unix.NLM_F_ACK)
 	size := len(b.buf)
-	b.buf.add(encodeMessage(unix.NFNL_MSG_BATCH_END, 0, uint32(b.count), 0, nil))
+	b.buf.add(encodeMessage(unix.NFNL_MSG_BATCH_END, 0, uint32(b.messageCount), 0, nil))
 	out := b.buf
 	b.buf = b.buf[:size]
 	return out
@@ -326,10 +326,10 @@ func (b *Batch) wireBytes() []byte {
 
 // Constants that are missing in golang.org/x/sys.
 const (
-	tableUserdata = 6  // NFTA_TABLE_USERDATA
-	elemCatchAll  = 2  // NFT_SET_ELEM_CATCHALL
-	setDescConcat = 2  // NFTA_SET_DESC_CONCAT
-	setFieldLen   = 1  // NFTA_SET_FIELD_LEN
-	setCount      = 20 // NFTA_SET_COUNT
-	setElemKeyEnd = 10 // NFTA_SET_ELEM_KEY_END
+	attrTableUserdata = 6  // NFTA_TABLE_USERDATA
+	flagElemCatchAll  = 2  // NFT_SET_ELEM_CATCHALL
+	attrSetDescConcat = 2  // NFTA_SET_DESC_CONCAT
+	attrSetFieldLen   = 1  // NFTA_SET_FIELD_LEN
+	attrSetCount      = 20 // NFTA_SET_COUNT
+	attrSetElemKeyEnd = 10 // NFTA_SET_ELEM_KEY_END
 )

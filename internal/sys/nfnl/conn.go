@@ -44,8 +44,8 @@ func (c *Conn) open() error {
 	}
 
 	err = cmp.Or(
-		setBuffer(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBufferSize),
-		setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize),
+		setSocketBufferSize(fd, unix.SO_SNDBUFFORCE, unix.SO_SNDBUF, sendBufferSize),
+		setSocketBufferSize(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize),
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_EXT_ACK, 1), // errors come with an explanation
 		unix.SetsockoptInt(fd, unix.SOL_NETLINK, unix.NETLINK_CAP_ACK, 1), // errors do not repeat the whole request
 	)
@@ -63,12 +63,12 @@ func (c *Conn) open() error {
 	return nil
 }
 
-// setBuffer sets the size of a socket's buffer. It first tries the socket option "forced", which may exceed the
+// setSocketBufferSize sets the size of a socket's buffer. It first tries the socket option "forced", which may exceed the
 // machine's limit. A user namespace forbids that, so it falls back to the option "limited".
-func setBuffer(fd, forced, limited, size int) error {
-	err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, forced, size)
+func setSocketBufferSize(fd, privilegedOption, fallbackOption, size int) error {
+	err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, privilegedOption, size)
 	if errors.Is(err, unix.EPERM) {
-		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, limited, size)
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET, fallbackOption, size)
 	}
 	return err
 }
@@ -125,7 +125,7 @@ func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)
 			switch {
 			case m.errno != 0:
 				return m.errno
-			case m.last:
+			case m.endsResponse:
 				return interrupted
 			}
 
@@ -153,7 +153,7 @@ func retryInterrupted(f func() error) (err error) {
 // applied. If the error is ErrUnknownOutcome, the batch may have been applied. An empty batch does nothing. Commit does
 // not change the batch, so it may be sent again.
 func (c *Conn) Commit(b *Batch) error {
-	if b.err != nil || b.count == 0 {
+	if b.err != nil || b.messageCount == 0 {
 		return b.err
 	}
 	c.mu.Lock()
@@ -198,7 +198,7 @@ func (c *Conn) commit(b *Batch) error {
 				outcome = refusal
 			case m.errno != 0:
 				refusal.OtherFailures++
-			case refusal == nil && m.last && int(m.seq) == b.count: // the acknowledgement of the batch's last message
+			case refusal == nil && m.endsResponse && int(m.seq) == b.messageCount: // the acknowledgement of the batch's last message
 				outcome = nil
 			}
 		}

@@ -140,7 +140,7 @@ func (c *Conn) DeleteFlow(flow Flow) error {
 	req := slices.Concat(tupleAttr(ctaTupleOrig, flow.Family, flow.Protocol, flow.Src, flow.Dst, ports),
 		u32(ctaID, flow.ID))
 	err := c.request(conntrackSubsystem|ctDelete, unix.NLM_F_ACK, flow.Family, req, func([]byte) {})
-	return wrapError(ignoreMissing(err), "delete flow from %s to %s", flow.Src, flow.Dst)
+	return wrapError(ignoreENOENT(err), "delete flow from %s to %s", flow.Src, flow.Dst)
 }
 
 func decodeFlow(f Family, b []byte) Flow {

@@ -13,7 +13,7 @@ func DecodeTable(f Family, b []byte) Table {
 	return Table{
 		Family:  f,
 		Name:    DecodeString(Attr(b, unix.NFTA_TABLE_NAME)),
-		Comment: decodeComment(Attr(b, tableUserdata)),
+		Comment: decodeComment(Attr(b, attrTableUserdata)),
 		Dormant: DecodeU32(Attr(b, unix.NFTA_TABLE_FLAGS))&unix.NFT_TABLE_F_DORMANT != 0,
 	}
 }
@@ -85,8 +85,8 @@ func DecodeSet(f Family, b []byte) Set {
 			// The description holds the maximum size and, for a concatenated key, the length of each field.
 			s.Size = DecodeU32(Attr(v, unix.NFTA_SET_DESC_SIZE))
 			i := 0
-			for _, f := range Attrs(Attr(v, setDescConcat)) {
-				s.FieldLens[min(i, len(s.FieldLens)-1)] = DecodeU32(Attr(f, setFieldLen))
+			for _, f := range Attrs(Attr(v, attrSetDescConcat)) {
+				s.FieldLens[min(i, len(s.FieldLens)-1)] = DecodeU32(Attr(f, attrSetFieldLen))
 				i++
 			}
 		case unix.NFTA_SET_TIMEOUT:
@@ -112,13 +112,13 @@ func decodeElement(b []byte) (e Element) {
 		switch t {
 		case unix.NFTA_SET_ELEM_KEY:
 			e.Key = Attr(v, unix.NFTA_DATA_VALUE)
-		case setElemKeyEnd:
+		case attrSetElemKeyEnd:
 			e.KeyEnd = Attr(v, unix.NFTA_DATA_VALUE)
 		case unix.NFTA_SET_ELEM_DATA:
 			e.Data, e.Verdict = DecodeData(v)
 		case unix.NFTA_SET_ELEM_FLAGS:
 			f := DecodeU32(v)
-			e.CatchAll = f&elemCatchAll != 0
+			e.CatchAll = f&flagElemCatchAll != 0
 			e.IntervalEnd = f&unix.NFT_SET_ELEM_INTERVAL_END != 0
 		case unix.NFTA_SET_ELEM_TIMEOUT:
 			e.TimeoutMS = DecodeU64(v)

@@ -81,7 +81,7 @@ var operationNames = map[uint16]string{
 func describeMessage(m Message) string {
 	s := fmt.Sprintf("%s %s", operationNames[m.Op], m.Family)
 	for i := range 2 { // the names of the table and of the object in it
-		if name := Attr(m.Body, nameAttr(m.Op, i)); name != nil {
+		if name := Attr(m.Body, nameAttrType(m.Op, i)); name != nil {
 			s += " " + DecodeString(name)
 		}
 	}

@@ -38,7 +38,7 @@ func (c *Conn) Chain(f Family, table, name string) (chain Chain, ok bool, err er
 		chain = DecodeChain(f, b)
 		ok = true
 	})
-	return chain, ok, wrapError(ignoreMissing(err), "look up chain %s of table %s", name, table)
+	return chain, ok, wrapError(ignoreENOENT(err), "look up chain %s of table %s", name, table)
 }
 
 // AllChains lists the chains of all tables of a family.
@@ -92,11 +92,11 @@ func (c *Conn) Generation() (id uint32, err error) {
 // the count (6.18 does, 6.1 does not).
 func (c *Conn) Count(f Family, table, set string) (n int, ok bool, err error) {
 	err = c.request(nftablesSubsystem|unix.NFT_MSG_GETSET, 0, f, nameAttrs(table, set), func(b []byte) {
-		v := Attr(b, setCount)
+		v := Attr(b, attrSetCount)
 		n = int(DecodeU32(v))
 		ok = v != nil
 	})
-	return n, ok, wrapError(ignoreMissing(err), "count elements of %s %s", table, set)
+	return n, ok, wrapError(ignoreENOENT(err), "count elements of %s %s", table, set)
 }
 
 // Element looks up an element of a set by its key. ok is false if there is none. The element does not share memory with
@@ -110,11 +110,11 @@ func (c *Conn) Element(f Family, table, set string, key []byte) (e Element, ok b
 			ok = true
 		}
 	})
-	return e, ok, wrapError(ignoreMissing(err), "look up an element of %s %s", table, set)
+	return e, ok, wrapError(ignoreENOENT(err), "look up an element of %s %s", table, set)
 }
 
-// ignoreMissing treats a missing object as a result, not as an error.
-func ignoreMissing(err error) error {
+// ignoreENOENT treats a missing object as a result, not as an error.
+func ignoreENOENT(err error) error {
 	if errors.Is(err, unix.ENOENT) {
 		return nil
 	}

@@ -16,9 +16,9 @@ type Message struct {
 	Family Family
 	Body   []byte // attributes
 
-	seq   uint32
-	last  bool       // ends a response
-	errno unix.Errno // only if last; 0: success
+	seq          uint32
+	endsResponse bool       // ends a response
+	errno        unix.Errno // only if last; 0: success
 }
 
 // headerLen is the length of struct nlmsghdr and struct nfgenmsg, with which every message starts.
@@ -45,7 +45,7 @@ func decodeMessages(b []byte) iter.Seq[Message] {
 			if typ == unix.NLMSG_DONE || typ == unix.NLMSG_ERROR {
 				// These messages have a negative error number in place of nfgenmsg.
 				code := int32(binary.NativeEndian.Uint32(b[16:]))
-				m.last = true
+				m.endsResponse = true
 				m.errno = unix.Errno(max(0, -code))
 			}
 			if !yield(m) {

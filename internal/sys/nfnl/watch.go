@@ -67,7 +67,7 @@ func openEventSocket() (*os.File, error) {
 		return nil, os.NewSyscallError("socket", err)
 	}
 
-	err = setBuffer(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize)
+	err = setSocketBufferSize(fd, unix.SO_RCVBUFFORCE, unix.SO_RCVBUF, receiveBufferSize)
 	if err == nil {
 		err = unix.Bind(fd, &unix.SockaddrNetlink{
 			Family: unix.AF_NETLINK,
