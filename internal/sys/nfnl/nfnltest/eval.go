@@ -41,14 +41,14 @@ type Result struct {
 // evaluator runs one packet through the rules as nf_tables does. It has registers, and ends a rule at the first
 // expression that does not match.
 type evaluator struct {
-	kernel    *Kernel
-	family    nfnl.Family
-	table     *table
-	packet    Packet
-	registers [64]byte
-	loaded    [16]bool // registers that the current rule has loaded
-	result    Result
-	nextChain string
+	kernel        *Kernel
+	family        nfnl.Family
+	table         *table
+	packet        Packet
+	registers     [64]byte
+	registerIsSet [16]bool // registers that the current rule has loaded
+	result        Result
+	nextChain     string
 }
 
 // Run sends a packet through a base chain.
@@ -80,7 +80,7 @@ func (k *Kernel) Run(f nfnl.Family, name, chainName string, p Packet) Result {
 // evalChain evaluates the rules of a chain and returns the chain in which to continue.
 func (m *evaluator) evalChain(c *chain) (next string) {
 	for _, r := range c.rules {
-		m.loaded = [16]bool{}
+		m.registerIsSet = [16]bool{}
 		m.nextChain = ""
 		for _, e := range r.Exprs {
 			if !m.evalExpr(e) {
@@ -106,7 +106,7 @@ func (m *evaluator) storeRegister(reg []byte, v []byte) {
 	}
 	copy(m.registers[4*i:], padded)
 	for w := i; w < i+len(padded)/4; w++ {
-		m.loaded[w] = true
+		m.registerIsSet[w] = true
 	}
 }
 
@@ -114,7 +114,7 @@ func (m *evaluator) storeRegister(reg []byte, v []byte) {
 func (m *evaluator) readRegister(reg []byte, n int) []byte {
 	i := int(nfnl.DecodeU32(reg)) - unix.NFT_REG32_00
 	for w := i; w < i+(n+3)/4; w++ {
-		if w < 0 || w >= len(m.loaded) || !m.loaded[w] {
+		if w < 0 || w >= len(m.registerIsSet) || !m.registerIsSet[w] {
 			panic(fmt.Sprintf("nfnltest: register %d is read before it is loaded", w))
 		}
 	}

@@ -30,12 +30,12 @@ type Kernel struct {
 	// OnCommit is called after every applied batch, while the kernel is unlocked.
 	OnCommit func()
 
-	mu         sync.Mutex
-	tables     map[nfnl.Family]map[string]*table
-	lastHandle uint64
-	generation uint32
-	changed    bool          // the current commit has changed something
-	flushed    map[*set]bool // sets whose catch-all element the present commit has flushed
+	mu                   sync.Mutex
+	tables               map[nfnl.Family]map[string]*table
+	lastHandle           uint64
+	generation           uint32
+	commitChangedRuleset bool          // the current commit has changed something
+	flushedCatchAll      map[*set]bool // sets whose catch-all element the present commit has flushed
 }
 
 // Fault is an injected error of a commit.
@@ -111,8 +111,8 @@ func (k *Kernel) applyBatch(b *nfnl.Batch, fault Fault) error {
 	}
 
 	before := k.copyTables()
-	k.changed = false
-	k.flushed = map[*set]bool{}
+	k.commitChangedRuleset = false
+	k.flushedCatchAll = map[*set]bool{}
 	i := 0
 	for m := range b.Messages() {
 		if errno := k.applyMessage(m); errno != 0 {
@@ -122,7 +122,7 @@ func (k *Kernel) applyBatch(b *nfnl.Batch, fault Fault) error {
 		i++
 	}
 
-	if k.changed {
+	if k.commitChangedRuleset {
 		k.generation++
 	}
 	return nil
@@ -147,19 +147,19 @@ func (k *Kernel) copyTables() map[nfnl.Family]map[string]*table {
 	return all
 }
 
-// putTracked sets m[key], and records that the current commit has changed the ruleset.
-func putTracked[K comparable, V any](k *Kernel, m map[K]V, key K, v V) {
+// putAndMarkChanged sets m[key], and records that the current commit has changed the ruleset.
+func putAndMarkChanged[K comparable, V any](k *Kernel, m map[K]V, key K, v V) {
 	m[key] = v
-	k.changed = true
+	k.commitChangedRuleset = true
 }
 
-// removeTracked deletes m[key], and records the change. It returns ENOENT if there is no such key.
-func removeTracked[K comparable, V any](k *Kernel, m map[K]V, key K) unix.Errno {
+// removeAndMarkChanged deletes m[key], and records the change. It returns ENOENT if there is no such key.
+func removeAndMarkChanged[K comparable, V any](k *Kernel, m map[K]V, key K) unix.Errno {
 	if _, ok := m[key]; !ok {
 		return unix.ENOENT
 	}
 	delete(m, key)
-	k.changed = true
+	k.commitChangedRuleset = true
 	return 0
 }
 

@@ -20,7 +20,7 @@ func (k *Kernel) applyMessage(m nfnl.Message) unix.Errno {
 		k.addTable(m, name)
 		return 0
 	case unix.NFT_MSG_DELTABLE:
-		return removeTracked(k, k.tables[m.Family], name)
+		return removeAndMarkChanged(k, k.tables[m.Family], name)
 	}
 
 	t := k.tables[m.Family][name]
@@ -56,13 +56,13 @@ func (k *Kernel) addTable(m nfnl.Message, name string) {
 	}
 	if k.tables[m.Family][name] == nil {
 		t := &table{comment: nfnl.DecodeTable(m.Family, m.Body).Comment, chains: map[string]*chain{}, sets: map[string]*set{}}
-		putTracked(k, k.tables[m.Family], name, t)
+		putAndMarkChanged(k, k.tables[m.Family], name, t)
 	}
 }
 
 func (k *Kernel) addChain(t *table, c nfnl.Chain) {
 	if t.chains[c.Name] == nil {
-		putTracked(k, t.chains, c.Name, &chain{Chain: c})
+		putAndMarkChanged(k, t.chains, c.Name, &chain{Chain: c})
 	}
 }
 
@@ -70,7 +70,7 @@ func (k *Kernel) deleteChain(t *table, name string) unix.Errno {
 	if c := t.chains[name]; c != nil && (len(c.rules) > 0 || t.isJumpTarget(name)) {
 		return unix.EBUSY
 	}
-	return removeTracked(k, t.chains, name)
+	return removeAndMarkChanged(k, t.chains, name)
 }
 
 // isJumpTarget reports whether a rule or a map element jumps to a chain.
@@ -118,7 +118,7 @@ func (k *Kernel) addRule(t *table, r nfnl.Rule, atEnd bool) unix.Errno {
 	}
 
 	k.lastHandle++
-	k.changed = true
+	k.commitChangedRuleset = true
 	r.Handle = k.lastHandle
 	if atEnd {
 		c.rules = append(c.rules, r)
@@ -162,7 +162,7 @@ func (k *Kernel) deleteRules(t *table, r nfnl.Rule) unix.Errno {
 	if r.Handle != 0 && len(c.rules) == before {
 		return unix.ENOENT
 	}
-	k.changed = true
+	k.commitChangedRuleset = true
 	return 0
 }
 
@@ -173,16 +173,16 @@ func (k *Kernel) addSet(t *table, s nfnl.Set) unix.Errno {
 		}
 		return 0
 	}
-	putTracked(k, t.sets, s.Name, &set{Set: s, elements: map[string]nfnl.Element{}})
+	putAndMarkChanged(k, t.sets, s.Name, &set{Set: s, elements: map[string]nfnl.Element{}})
 	return 0
 }
 
 // applyElements adds or deletes the elements of a message. A message without a list of elements flushes the set.
 func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
 	if nfnl.Attr(m.Body, unix.NFTA_SET_ELEM_LIST_ELEMENTS) == nil {
-		k.changed = k.changed || len(s.elements) > 0
+		k.commitChangedRuleset = k.commitChangedRuleset || len(s.elements) > 0
 		if _, has := s.catchAll(); has {
-			k.flushed[s] = true
+			k.flushedCatchAll[s] = true
 		}
 		clear(s.elements)
 		return 0
@@ -191,23 +191,23 @@ func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
 	added := map[string]bool{}
 	for e := range nfnl.DecodeElements(m.Body) {
 		e = cloneElement(e)
-		s.mustFit(e, m.Op == unix.NFT_MSG_NEWSETELEM)
+		s.mustMatchSetType(e, m.Op == unix.NFT_MSG_NEWSETELEM)
 		key := elementKey(e)
 		added[key] = m.Op == unix.NFT_MSG_NEWSETELEM
 		old, exists := s.elements[key]
 		switch {
 		case m.Op == unix.NFT_MSG_DELSETELEM:
-			if errno := removeTracked(k, s.elements, key); errno != 0 {
+			if errno := removeAndMarkChanged(k, s.elements, key); errno != 0 {
 				return errno
 			}
-		case e.CatchAll && k.flushed[s]:
+		case e.CatchAll && k.flushedCatchAll[s]:
 			// Lose the element, as Linux before 6.5 does if the same batch has flushed the old catch-all element.
 		case exists && !sameData(old, e), !exists && s.overlaps(e):
 			return unix.EEXIST
 		case verdictChain(e.Verdict) != "" && t.chains[e.Verdict.Chain] == nil:
 			return unix.ENOENT
 		case !exists:
-			putTracked(k, s.elements, key, e)
+			putAndMarkChanged(k, s.elements, key, e)
 		}
 	}
 
@@ -287,8 +287,8 @@ func sameData(a, b nfnl.Element) bool {
 	return bytes.Equal(a.Data, b.Data)
 }
 
-// mustFit panics if an element does not fit its set. It checks the data only if add is true, since a deletion has none.
-func (s *set) mustFit(e nfnl.Element, add bool) {
+// mustMatchSetType panics if an element does not fit its set. It checks the data only if add is true, since a deletion has none.
+func (s *set) mustMatchSetType(e nfnl.Element, add bool) {
 	bad := func(why string) { panic(fmt.Sprintf("nfnltest: element %x of set %s: %s", e.Key, s.Name, why)) }
 	if !e.CatchAll && len(e.Key) != int(s.KeyLen) {
 		bad(fmt.Sprintf("key of %d bytes, not %d", len(e.Key), s.KeyLen))
