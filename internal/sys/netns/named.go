@@ -30,7 +30,7 @@ func Create(path string) error {
 	defer unlock()
 
 	if dir == Dir {
-		if err := mountSharedDir(); err != nil {
+		if err := makeDirSharedMount(); err != nil {
 			return err
 		}
 	}
@@ -42,15 +42,15 @@ func Create(path string) error {
 	}
 
 	f.Close()
-	if err := mountNew(path); err != nil {
+	if err := mountNewNamespace(path); err != nil {
 		os.Remove(path)
 		return err
 	}
 	return nil
 }
 
-// mountNew makes a new namespace and mounts it at an existing file.
-func mountNew(path string) error {
+// mountNewNamespace makes a new namespace and mounts it at an existing file.
+func mountNewNamespace(path string) error {
 	return DoInNewNamespace(func() error {
 		if err := unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, ""); err != nil {
 			return fmt.Errorf("mount network namespace at %s: %w", path, err)
@@ -86,7 +86,7 @@ func Delete(path string) error {
 		return fmt.Errorf("remove network namespace %s: %w", path, err)
 	}
 
-	// After the last namespace, remove the directory and the mount from mountSharedDir. Create and iproute2 recreate both.
+	// After the last namespace, remove the directory and the mount from makeDirSharedMount. Create and iproute2 recreate both.
 	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 {
 		if dir == Dir {
 			_ = unix.Unmount(dir, unix.MNT_DETACH)
@@ -126,9 +126,9 @@ func lockDir(dir string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// mountSharedDir makes Dir a mount point with shared propagation while it is still empty, as the first `ip netns add`
+// makeDirSharedMount makes Dir a mount point with shared propagation while it is still empty, as the first `ip netns add`
 // does. If iproute2 did this later, its mount would cover our namespaces, and they could no longer be removed.
-func mountSharedDir() error {
+func makeDirSharedMount() error {
 	if entries, err := os.ReadDir(Dir); err != nil || len(entries) > 0 {
 		return err
 	}

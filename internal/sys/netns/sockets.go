@@ -15,7 +15,7 @@ import (
 const (
 	tcpEstablished = 1
 	tcpListen      = 10
-	udpOpen        = 7
+	udpUnconnected = 7
 )
 
 // IsListening reports whether a process in the namespace listens on a TCP or UDP address.
@@ -26,7 +26,7 @@ func (n NS) IsListening(at netip.AddrPort, protocol uint8) (listening bool, err 
 	case unix.IPPROTO_TCP: // the defaults above
 	case unix.IPPROTO_UDP:
 		dump = netlink.SocketDiagUDP
-		state = udpOpen
+		state = udpUnconnected
 	default:
 		return false, fmt.Errorf("sockets of protocol %d cannot be listed", protocol)
 	}
