@@ -104,7 +104,7 @@ func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration
 
 	var dialer net.Dialer
 	if network == "udp" {
-		dialer.LocalAddr = &net.UDPAddr{Port: nextPort()} // a fresh port starts a new conntrack flow
+		dialer.LocalAddr = &net.UDPAddr{Port: nextUDPSourcePort()} // a fresh port starts a new conntrack flow
 	}
 
 	var c net.Conn
@@ -128,9 +128,9 @@ func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration
 
 var udpPortCounter atomic.Uint32
 
-// nextPort cycles through the ports above the kernel's ephemeral range. The kernel would choose at random, and a
+// nextUDPSourcePort cycles through the ports above the kernel's ephemeral range. The kernel would choose at random, and a
 // datagram that reuses an earlier port would follow that earlier conntrack flow.
-func nextPort() int {
+func nextUDPSourcePort() int {
 	const first = 61000
 	return first + int(udpPortCounter.Add(1)%(1<<16-first))
 }

@@ -49,7 +49,7 @@ type Topology struct {
 // namePrefix is the start of the names of all test namespaces. The process ID follows it.
 const namePrefix = "minato-test-"
 
-var serial atomic.Uint32
+var uniqueCounter atomic.Uint32
 
 // New creates a Topology, which is removed when the test ends.
 func New(t testing.TB) *Topology {
@@ -64,7 +64,7 @@ func New(t testing.TB) *Topology {
 // UniqueName returns a name for an instance or a namespace that is unique on this machine. If the test process is
 // killed, a later test removes its namespaces by their names.
 func UniqueName(role string) string {
-	return fmt.Sprintf("%s%d-%d-%s", namePrefix, os.Getpid(), serial.Add(1), role)
+	return fmt.Sprintf("%s%d-%d-%s", namePrefix, os.Getpid(), uniqueCounter.Add(1), role)
 }
 
 // NewNamespace makes a namespace whose interface lo is up. The namespace is deleted when the test ends, but continues
@@ -94,7 +94,7 @@ func NewNamespace(t testing.TB, role string) netns.NS {
 func AddVethPair(t testing.TB, a netns.NS, aName, aAddr string, b netns.NS, bName, bAddr string) {
 	t.Helper()
 	// If both ends had the same index, the kernel could activate them up to a second later (net/core/link_watch.c).
-	index := strconv.Itoa(1000 + int(serial.Add(1)))
+	index := strconv.Itoa(1000 + int(uniqueCounter.Add(1)))
 	Run(t, a, "ip", "link", "add", aName, "type", "veth", "peer", "name", bName, "index", index, "netns",
 		filepath.Base(b.Path()))
 	for _, end := range []struct {
