@@ -30,10 +30,10 @@ func RequireContainers(t testing.TB) {
 }
 
 // IsPrivileged reports whether [RequirePrivileges] would let a test run.
-func IsPrivileged() bool { return os.Geteuid() == 0 && tryCapabilities() == nil }
+func IsPrivileged() bool { return os.Geteuid() == 0 && probeCapabilities() == nil }
 
-// tryCapabilities really uses the capabilities, because seccomp or AppArmor may deny what they would allow.
-var tryCapabilities = sync.OnceValue(func() error {
+// probeCapabilities really uses the capabilities, because seccomp or AppArmor may deny what they would allow.
+var probeCapabilities = sync.OnceValue(func() error {
 	cmd := exec.Command("/bin/sh", "-c", ":")
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Unshareflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS, // with the latter, Go also calls mount
