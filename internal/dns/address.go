@@ -9,15 +9,15 @@ import (
 // cluster has very many addresses and gets few queries about them, so their answers are rendered on demand.
 type addrEntry struct {
 	rawAddr string    // 4 bytes for IPv4, 16 for IPv6
-	names   []ptrName // sorted, never empty, and in the form that ptrName.storedForm returns
+	names   []ptrName // sorted and never empty; see ptrName.storedForm for their format
 }
 
 func (a ptrName) compare(b ptrName) int {
 	return ptrRecord{ptrName: a}.compare(ptrRecord{ptrName: b})
 }
 
-// storedForm returns the name as addrEntry.names stores it. For a dashed name such as 10-244-1-5.SERVICE, only the wire
-// name of the Service is kept, because the first label follows from the address. All endpoints then share one string.
+// storedForm shortens a name for storage in an addrEntry. A dashed name such as 10-244-1-5.SERVICE loses its first
+// label, which can be rebuilt from the address. All endpoints of a Service then share one string.
 func (a ptrName) storedForm(service string) ptrName {
 	if a.isDashed {
 		a.target = service
@@ -52,8 +52,8 @@ func (e treeEdit) removePTRName(addr netip.Addr, name ptrName) {
 	e.addresses.put(entry)
 }
 
-// copyAddrWithoutName returns a copy of the entry of addr that does not contain name, and the index at which name would
-// be inserted.
+// copyAddrWithoutName copies the entry of addr and removes name from the copy. It also returns the index at which name
+// belongs in the entry's sorted list.
 func (e treeEdit) copyAddrWithoutName(addr netip.Addr, name ptrName) (*addrEntry, int) {
 	entry := &addrEntry{rawAddr: string(addr.AsSlice())}
 	if old := e.findAddr(addr); old != nil {
@@ -72,8 +72,8 @@ func (a *addrEntry) repeatsPreviousName(i int) bool {
 	return i > 0 && a.names[i].target == a.names[i-1].target && a.names[i].isDashed == a.names[i-1].isDashed
 }
 
-// hasNonDashedName reports whether target is one of the address's names that are stored in full, such as a hostname.
-// Callers use it to avoid duplicates, because a pod may have a hostname like 10-244-1-5.
+// hasNonDashedName reports whether the address has target as a regular name, such as one made from a pod's hostname. A
+// hostname like "10-244-1-5" equals the generated dashed name, so callers use this check to avoid a duplicate record.
 func (a *addrEntry) hasNonDashedName(target []byte) bool {
 	for _, name := range a.names {
 		if name.isDashed {
@@ -91,7 +91,8 @@ func (a *addrEntry) hasNonDashedName(target []byte) bool {
 func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ []byte, answer Answer) {
 	questionEnd := len(msg)
 	for i, name := range a.names {
-		// A ClusterIP's name sorts first and hides all others. An endpoint is listed once per port, but needs one PTR.
+		// A ClusterIP gets only one PTR record: its Service's name, which sorts first. An endpoint's name is stored once per
+		// port, so skip the repeats.
 		hiddenByClusterIP := i > 0 && a.names[0].isClusterIP
 		if hiddenByClusterIP || a.repeatsPreviousName(i) {
 			continue
@@ -106,7 +107,7 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 		}
 		target = append(target, name.target...)
 		if name.isDashed && a.hasNonDashedName(target) {
-			continue // a pod's hostname spells the same name, and already has a record
+			continue // the pod's hostname is identical to the dashed name, and already has a PTR record
 		}
 
 		// Swap the cluster domain for the requested domain, which may make the name too long.
@@ -126,8 +127,8 @@ func (a *addrEntry) appendPTR(msg []byte, z *zone, domain string, limit int) (_ 
 	return msg, answer
 }
 
-// dashedNameRecords returns the records of the address's dashed name, such as 10-244-1-5.SERVICE. service is the wire
-// name of the Service. The result has no items if the address has no dashed name in that Service.
+// dashedNameRecords returns the records for a name such as 10-244-1-5.SERVICE, where service is SERVICE in wire format.
+// The result has no address records if the Service has no endpoint with that name.
 func (a *addrEntry) dashedNameRecords(service string) nameRecords {
 	addr := a.addr()
 	host := nameRecords{name: prependLabels(service, dashedLabel(addr))}

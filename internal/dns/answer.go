@@ -10,11 +10,10 @@ import (
 type Answer struct {
 	// NeedsUpstream is true if the name is outside the cluster's zones. Nothing was appended.
 	NeedsUpstream bool
-	// TargetInCluster is true if CNAMETarget is in another domain of the cluster. The server block of that domain then
-	// decides how the target is resolved.
+	// TargetInCluster is true if CNAMETarget is a cluster name, but in a different cluster domain than the query. The
+	// caller must resolve the target through the Corefile's server block for that domain.
 	TargetInCluster bool
-	// CNAMETarget is the wire name that the caller must still resolve if the answer ends in a CNAME. Otherwise it is
-	// empty.
+	// CNAMETarget is the wire name that the caller must still resolve, or "" if the answer does not end in a CNAME.
 	CNAMETarget string
 
 	Rcode     uint8
@@ -31,7 +30,7 @@ const maxCNAMEChain = 10
 // allocations.
 func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rotation uint32) ([]byte, Answer) {
 	depth, extraDomain, inZone := v.tree.zone.matchZone(name)
-	apexOffset := headerLen + int(name.labelOffsets[depth]) // where the zone's name starts in the question; an SOA points there
+	apexOffset := headerLen + int(name.labelOffsets[depth]) // offset of the zone's name within the question
 	if extraDomain != "" {
 		// Extra domains have no records of their own, so look the name up in the cluster domain.
 		var clusterName Name
@@ -41,7 +40,7 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 		name = &clusterName
 	}
 
-	// PTR queries for the cluster's addresses are answered even if their reverse zone is not the cluster's.
+	// Answer PTR queries for ClusterIPs and endpoints, even if the cluster is not authoritative for their reverse zone.
 	reverseEntry := v.findAddrByReverseName(name)
 	if reverseEntry != nil && qtype == TypePTR {
 		return reverseEntry.appendPTR(msg, v.tree.zone, v.tree.zone.domain, limit)
@@ -89,7 +88,8 @@ func (v View) AppendAnswer(msg []byte, name *Name, qtype uint16, limit int, rota
 
 	out, answer := appendRRSet(msg, set, limit, rotation)
 	if addedUnderscores {
-		// The records were rendered for the longer name with underscores, so their pointers need adjusting.
+		// The records were rendered for _PORT._PROTOCOL.SERVICE, but the client left out underscores. The question is shorter
+		// than expected, so the compression pointers must move back.
 		shiftOwnerPointers(out[len(msg):], uint16(len(entry.name)-name.length))
 	}
 	return out, answer
@@ -105,7 +105,6 @@ func (v View) findName(name *Name) *nameEntry {
 		return entry
 	}
 
-	// Find the endpoint by the address in the first label.
 	addr, ok := parseDashedLabel(name.label(0))
 	if !ok {
 		return nil
@@ -123,8 +122,8 @@ func (v View) findName(name *Name) *nameEntry {
 	return renderName(host, v.tree.zone.ttl)
 }
 
-// findAddrByReverseName returns the entry of the address that a name in in-addr.arpa or ip6.arpa encodes, or nil if there is
-// none.
+// findAddrByReverseName returns the entry of the address that a name in in-addr.arpa or ip6.arpa encodes, or nil if
+// there is none.
 func (v View) findAddrByReverseName(n *Name) *addrEntry {
 	if addr, ok := n.parseReverseAddr(); ok {
 		return v.tree.findAddr(addr)
@@ -132,9 +131,9 @@ func (v View) findAddrByReverseName(n *Name) *addrEntry {
 	return nil
 }
 
-// shiftOwnerPointers moves the compression pointers of additional records back by delta bytes. The pointers are offsets
-// from the start of the message. They must therefore shrink when the queried name is shorter than the name that the
-// records were rendered for.
+// shiftOwnerPointers subtracts delta from the compression pointers that name the additional records. It is needed when
+// the question is delta bytes shorter than the one that the records were rendered for, because pointers are offsets
+// from the start of the message.
 func shiftOwnerPointers(records []byte, delta uint16) {
 	for offset := 0; offset < len(records); offset = NextRecordOffset(records, offset) {
 		if owner := binary.BigEndian.Uint16(records[offset:]); owner != questionNamePointer {
@@ -150,8 +149,8 @@ func AppendANY(msg []byte) []byte {
 	return append(msg, data...)
 }
 
-// existsImplicitly reports whether a name exists although it has no entry. That is true for the apex of a zone, and for
-// a reverse name that encodes only part of an address. depth is the number of labels below the apex.
+// existsImplicitly reports whether a name exists although the table does not store it. That is true for the apex of a
+// zone, and for a partial reverse name such as 96.10.in-addr.arpa. depth is the number of labels below the apex.
 func (v View) existsImplicitly(n *Name, depth int) bool {
 	if depth == 0 {
 		return true
@@ -166,7 +165,8 @@ func (v View) existsImplicitly(n *Name, depth int) bool {
 	return false
 }
 
-// hasOnlyAddrLabels reports whether every label of a reverse name, apart from the arpa suffix, is an octet or a nibble.
+// hasOnlyAddrLabels reports whether all labels in front of in-addr.arpa or ip6.arpa can be part of an IP address: a
+// number up to 255, or one hexadecimal digit.
 func hasOnlyAddrLabels(n *Name) bool {
 	for i := range n.labelCount - arpaLabels {
 		label := n.label(i)
@@ -188,8 +188,8 @@ func (v View) findSRVWithoutUnderscores(n *Name, depth int) *nameEntry {
 		return nil
 	}
 
-	// Copy the port and protocol labels, adding the underscore where it is missing. Each label is copied to the end of its
-	// space, so a label that has its own underscore overwrites the one written here.
+	// Copy the port and protocol labels so that each starts with an underscore, as in "_http". The underscore is always
+	// written first. A label that already has one overwrites it.
 	var buf [maxNameLen + 2]byte
 	end := 0
 	for i := range 2 {
@@ -281,9 +281,10 @@ func (v View) appendPodAddr(msg []byte, addr netip.Addr, qtype uint16, apex int)
 	return v.appendNoData(msg, apex)
 }
 
-// appendCNAMEChain answers an A or AAAA query for an ExternalName Service. It appends the CNAME, and follows it as long
-// as the targets are in the domain of the query. If such a target has no address, the whole answer is NODATA
-// (coredns#6088). extraDomain is the domain of the query, or "" for the cluster domain.
+// appendCNAMEChain answers an A or AAAA query for an ExternalName Service. It appends the CNAME and follows it, until a
+// target leaves the cluster domain that was queried. That domain is extraDomain, or the main one if extraDomain is "".
+//
+// If a target inside the domain has no address, the whole answer is NODATA (coredns#6088).
 func (v View) appendCNAMEChain(
 	msg []byte, entry *nameEntry, qtype uint16, limit int, rotation uint32, apexOffset int, extraDomain string,
 ) ([]byte, Answer) {
@@ -305,7 +306,7 @@ func (v View) appendCNAMEChain(
 		}
 		owner = pointerBits | uint16(targetOffset)
 
-		// The caller resolves targets in other domains.
+		// If the target is outside the queried cluster domain, stop here and let the caller resolve it.
 		name.Parse(msg[targetOffset:])
 		depth, targetDomain, inZone := z.matchZone(&name)
 		if !inZone || targetDomain != extraDomain {
@@ -344,7 +345,8 @@ func (v View) appendCNAMEChain(
 			break
 		}
 
-		// The chain ends in addresses. They were rendered with the question as their owner, so correct that.
+		// Append the final addresses. The pre-rendered records carry the queried name, so point their names at the last CNAME
+		// target instead.
 		out, final := appendRRSet(msg, set, limit, rotation)
 		for offset := len(msg); offset < len(out); offset += set.addrRecordLen() {
 			binary.BigEndian.PutUint16(out[offset:], owner)
@@ -366,7 +368,6 @@ func (v View) appendNXDomain(msg []byte, apex int) ([]byte, Answer) {
 	return v.appendSOA(msg, apex), Answer{Rcode: RcodeNXDomain, Authority: 1}
 }
 
-// appendNoData answers that the name exists, but has no records of the queried type.
 func (v View) appendNoData(msg []byte, apex int) ([]byte, Answer) {
 	return v.appendSOA(msg, apex), Answer{Authority: 1}
 }
@@ -395,7 +396,6 @@ func (v View) appendSOA(msg []byte, apex int) []byte {
 	return msg
 }
 
-// appendRRSet appends as many records of a set as fit into a message of limit bytes.
 func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, Answer) {
 	room := max(0, limit-len(msg))
 	if set.qtype == TypeA || set.qtype == TypeAAAA {
@@ -406,7 +406,8 @@ func appendRRSet(msg []byte, set *rrset, limit int, rotation uint32) ([]byte, An
 	answers := int(set.answerCount)
 	extra := int(set.additionalCount)
 	if len(set.body) > room {
-		// The copy may end in the middle of a record. Keep only whole records; the additional ones are lost first.
+		// The size limit may have cut a record in half, so keep only whole records. Additional records come last, and are
+		// therefore dropped before answers.
 		body, kept := TruncateRecords(out[len(msg):], answers+extra, room)
 		out = out[:len(msg)+len(body)]
 		answers = min(answers, kept)
@@ -430,7 +431,6 @@ func appendRotatedAddrs(msg []byte, set *rrset, room int, rotation uint32) ([]by
 			continue
 		}
 		first := int(rotation) % (len(group) / recordLen)
-		// Rotate the group by swapping the records before and after the cut.
 		cut := first * recordLen
 		for _, part := range [2]string{group[cut:], group[:cut]} {
 			part = part[:min(remaining, len(part))]

@@ -32,8 +32,8 @@ func (z *zone) matchWireDomain(wire string) string {
 	return cmp.Or(extraDomain, z.domain)
 }
 
-// setFromLabelsAndDomain sets n to the leading labels of src, followed by domain; labels says how many to keep. It returns false
-// if the result is too long.
+// setFromLabelsAndDomain sets n to the first labels of src, followed by domain. For example, it turns
+// web.prod.svc.other.local into web.prod.svc.cluster.local with labels = 3. It returns false if the result is too long.
 func (n *Name) setFromLabelsAndDomain(src *Name, labels int, domain string) bool {
 	var buf [maxNameLen]byte
 	wire := append(buf[:0], src.wire[:src.labelOffsets[labels]]...)
@@ -51,9 +51,11 @@ func (v View) AppendPTR(msg []byte, n *Name, domain string, limit int) ([]byte, 
 	return v.AppendAnswer(msg, n, TypePTR, limit, 0)
 }
 
-// appendInExtraDomain appends the SRV or NS records of an entry, and replaces the cluster domain in their targets by an
-// extra domain. It relies on how they were rendered: each record ends with its uncompressed target, and the owner of
-// each additional record is a pointer to a target.
+// appendInExtraDomain answers an SRV or NS query in one of Options.ExtraDomains. It copies the pre-rendered records,
+// and replaces the cluster domain in their targets with domain.
+//
+// It relies on the rendered layout: each answer record ends with its uncompressed target, and the name of each
+// additional record is a compression pointer to such a target.
 func (v View) appendInExtraDomain(
 	msg []byte, entry *nameEntry, qtype uint16, domain string, limit int,
 ) ([]byte, Answer) {
@@ -90,10 +92,11 @@ func (v View) appendInExtraDomain(
 		offset = next
 	}
 
-	// Copy the additional records that fit, and point their owners to the moved targets.
+	// Copy the additional records that fit. Their names are compression pointers to the targets above, so update them to
+	// the new offsets.
 	for range set.additionalCount {
 		next := NextRecordOffset(body, offset)
-		oldOwner := int(binary.BigEndian.Uint16(body[offset:]) &^ pointerBits) // the offset within the pointer
+		oldOwner := int(binary.BigEndian.Uint16(body[offset:]) &^ pointerBits)
 		owner := movedTargets[oldOwner]
 		if owner <= maxPointerOffset && len(msg)+next-offset <= limit {
 			msg = binary.BigEndian.AppendUint16(msg, pointerBits|uint16(owner))

@@ -31,7 +31,8 @@ func Explain(s *model.Snapshot, z Zone, name string) (r Explanation, ok bool) {
 	return explainName(s, wireZone, name, 0)
 }
 
-// explainName implements Explain. externalNameHops is the number of ExternalName Services that were followed to reach name.
+// explainName implements Explain. externalNameHops is the number of ExternalName Services that were followed to reach
+// name.
 func explainName(s *model.Snapshot, z *zone, name string, externalNameHops int) (Explanation, bool) {
 	wire, valid := ParseName(name)
 	if !valid {
@@ -43,8 +44,8 @@ func explainName(s *model.Snapshot, z *zone, name string, externalNameHops int) 
 	suffix := "." + strings.TrimSuffix(formatName(domain), ".")
 	prefix, inDomain := strings.CutSuffix("."+name, suffix)
 
-	// An ExternalName may point into an extra domain, outside its svc subdomain. The Corefile's fallthrough option may
-	// send such a name to an upstream, so it need not be an error.
+	// Do not explain an ExternalName's target that is in an extra domain but not under "svc". With the Corefile's
+	// fallthrough option, an upstream may resolve that name.
 	mayFallThrough := externalNameHops > 0 && domain != z.domain && !strings.HasSuffix(prefix, ".svc")
 	if mayFallThrough || !inDomain {
 		return Explanation{}, false
@@ -129,7 +130,7 @@ func (x *explainer) run() {
 // explainMissingNamespace explains a name whose namespace does not exist. It checks whether the user left out the
 // namespace, swapped it with the Service, or misspelled it.
 func (x *explainer) explainMissingNamespace(ns string) {
-	// In SERVICE.svc, the label that was taken for the namespace is really a Service in some namespace.
+	// The user may have written SERVICE.svc without a namespace. Look for a Service named ns in all namespaces.
 	n := len(x.labels)
 	for existing := range x.snapshot.Namespaces() {
 		if n == 2 && x.snapshot.Service(model.ServiceName{Namespace: existing, Name: ns}) != nil {
@@ -140,7 +141,7 @@ func (x *explainer) explainMissingNamespace(ns string) {
 	}
 
 	x.setReason("there is no namespace %q", ns)
-	// The name has a Service label too, so the user may have written NAMESPACE.SERVICE.svc.
+	// The user may have swapped the labels, and written NAMESPACE.SERVICE.svc.
 	if n >= 3 {
 		service := x.labels[n-3]
 		x.result.MissingService = model.ServiceName{Namespace: ns, Name: service}
@@ -195,7 +196,7 @@ func (x *explainer) explainServiceName(name model.ServiceName) {
 		x.explainExternalName(name, strings.TrimSuffix(formatName(match.cname), "."))
 	case svc.Type == model.TypeExternalName && len(subLabels) > 0:
 		x.setReason("Service %s is an alias (ExternalName): there are no names below it", name)
-	case svc.Type == model.TypeExternalName: // it has no CNAME
+	case svc.Type == model.TypeExternalName: // externalName is an IP address, so the Service has no CNAME
 		x.setReason("the externalName of Service %s, %q, is an address: DNS has aliases to names only",
 			name, svc.ExternalName)
 		x.addAdvice("use a Service without a selector and an EndpointSlice with the address")
@@ -236,7 +237,7 @@ func (x *explainer) explainMissingService(name model.ServiceName) {
 			continue
 		}
 		x.result.SimilarServices = append(x.result.SimilarServices, svc)
-		if len(x.result.Advice) == 0 { // the reason names only the first match
+		if len(x.result.Advice) == 0 { // mention only the first matching namespace in the reason
 			x.setReason("Service %s exists in namespace %s, not in %s", name.Name, namespace, name.Namespace)
 		}
 		x.addAdvice("ask for %s", x.qualify(append(subLabels, name.Name, namespace, "svc")...))

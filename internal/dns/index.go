@@ -25,7 +25,7 @@ type index[V keyed] struct {
 	seed       maphash.Seed
 	branches   [1 << rootBits]*branch[V] // indexed by branchIndex
 	len        int
-	generation uint64 // incremented for each edit; parts from older generations are shared and read-only
+	generation uint64 // incremented for each edit; older branches and shards must be copied before a write
 }
 
 // branch is the middle level of an index.
@@ -117,7 +117,7 @@ func (s *shard[V]) cloneForWrite(generation uint64) *shard[V] {
 
 	clone := &shard[V]{generation: generation, slots: s.slots, count: s.count}
 	clone.growIfFull()
-	if len(clone.slots) == len(s.slots) { // it did not grow, so the slots are still shared
+	if len(clone.slots) == len(s.slots) { // growIfFull did not reallocate, so clone still shares its slots with s
 		clone.slots = slices.Clone(s.slots)
 	}
 	return clone
@@ -154,7 +154,7 @@ func (s *shard[V]) slotIndex(hash uint64, key string) int {
 func (s *shard[V]) removeAt(gap int) {
 	mask := len(s.slots) - 1
 	for i := (gap + 1) & mask; s.slots[i].isUsed(); i = (i + 1) & mask {
-		// home is where the probe for this value starts. The mask makes both distances wrap around the end.
+		// A lookup of this value starts at slot home and walks to slot i. If that walk passes the gap, move the value there.
 		home := int(s.slots[i].hash) & mask
 		probeCrossesGap := (i-home)&mask >= (i-gap)&mask
 		if probeCrossesGap {
@@ -214,7 +214,7 @@ func (x *index[V]) delete(key string) {
 		return
 	}
 
-	// Drop empty shards and branches. They are small, but each could keep a whole heap page alive.
+	// Free the empty shard, and its branch if that is empty too. Even a small object can keep a whole heap page in use.
 	b := x.branches[branchIndex(hash)]
 	b.shards[shardIndex(hash)] = nil
 	if b.shards == [shardsPerBranch]*shard[V]{} {

@@ -103,8 +103,8 @@ func (n *Name) parseReverseAddr() (addr netip.Addr, ok bool) {
 	return addr, ok
 }
 
-// parseReverseIPv4 parses the first bits of an address, rounded up to whole octets, from a name in in-addr.arpa. depth
-// is the number of leading labels that were not needed.
+// parseReverseIPv4 parses an IPv4 prefix of the given length, rounded up to whole octets, from a name in in-addr.arpa.
+// depth is the number of labels left over. For 16 bits, 5.1.96.10.in-addr.arpa gives 10.96.0.0 and depth 2.
 func (n *Name) parseReverseIPv4(bits int) (_ netip.Addr, depth int, ok bool) {
 	octets := (bits + 7) / 8
 	suffixStart := n.labelCount - arpaLabels
@@ -124,8 +124,7 @@ func (n *Name) parseReverseIPv4(bits int) (_ netip.Addr, depth int, ok bool) {
 	return netip.AddrFrom4(addr), depth, true
 }
 
-// parseReverseIPv6 parses the first bits of an address, rounded up to whole nibbles, from a name in ip6.arpa. depth is
-// the number of leading labels that were not needed.
+// parseReverseIPv6 is like parseReverseIPv4 for a name in ip6.arpa, where each label encodes 4 bits.
 func (n *Name) parseReverseIPv6(bits int) (_ netip.Addr, depth int, ok bool) {
 	nibbles := (bits + 3) / 4
 	suffixStart := n.labelCount - arpaLabels

@@ -10,7 +10,7 @@ import (
 type PodMode uint8
 
 const (
-	PodsInsecure PodMode = iota // any address in an existing namespace; this is the default, and kubeadm sets it too
+	PodsInsecure PodMode = iota // any IP address, if the namespace exists; the default, as with kubeadm
 	PodsDisabled                // no pod names
 	PodsVerified                // only the addresses of pods in that namespace
 )
@@ -31,8 +31,9 @@ type Options struct {
 	IgnoreEmptyService bool     // treat a Service without ready endpoints as nonexistent
 	Namespaces         []string // namespaces to serve; empty means all
 
-	// ReverseZones lists the wire names of reverse zones that the cluster is authoritative for, such as
-	// "\x07in-addr\x04arpa\x00". They apply in addition to Zone.ReverseCIDRs; minato-agent does not know those ranges.
+	// ReverseZones lists reverse zones that the cluster is authoritative for, in addition to Zone.ReverseCIDRs. They are
+	// in wire format, such as "\x07in-addr\x04arpa\x00". minato-agent needs them, because it does not know the cluster's
+	// CIDRs.
 	ReverseZones []string
 	// ExtraDomains lists the wire names of additional domains that mirror Zone.Domain. They have no records of their own,
 	// so queries for them are looked up in Zone.Domain.

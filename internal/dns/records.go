@@ -17,8 +17,8 @@ type serviceRecords struct {
 	ptrs            []ptrRecord
 }
 
-// nameRecords holds the records of one name below the cluster domain. A name with neither items nor a CNAME is an empty
-// non-terminal: it exists only because there are names below it (RFC 8020).
+// nameRecords holds the records of one name in the cluster domain. A name without addresses or a CNAME exists only
+// because there are names below it, such as _tcp.SERVICE (an "empty non-terminal", RFC 8020).
 type nameRecords struct {
 	name        string // in wire format
 	addrRecords []addrRecord
@@ -54,7 +54,7 @@ type ptrName struct {
 	target      string // in wire format
 	port        uint16 // port of the endpoint, or 0
 	occurrences uint16 // how often the Service lists this endpoint; SRV weights depend on it
-	isClusterIP bool   // the address is a ClusterIP; this name then hides any endpoint names of the same address
+	isClusterIP bool   // the address is a ClusterIP, so PTR answers contain only this name
 	isDashed    bool   // the first label of target is the address with dashes, not a hostname
 }
 
@@ -132,7 +132,6 @@ const maxLinearSearchNames = 16
 
 // findOrAddName returns the records of a name, adding the name if it is new. The pointer is valid until the next call.
 func (b *recordBuilder) findOrAddName(name string) *nameRecords {
-	// Search linearly while there are few names, and use the map once it exists.
 	if b.indexByName == nil {
 		for i := range b.names {
 			if b.names[i].name == name {
@@ -192,8 +191,8 @@ func (b *recordBuilder) addExternalName(target string) {
 	}
 }
 
-// addClusterIPs adds the records for the ClusterIPs of svc. With ptrOnly it adds just their PTR records, which remain
-// even when Options.IgnoreEmptyService hides the Service.
+// addClusterIPs adds the records for the ClusterIPs of svc. If ptrOnly is set, it adds only the PTR records. That is
+// used for a Service that Options.IgnoreEmptyService hides.
 func (b *recordBuilder) addClusterIPs(svc *model.Service, ptrOnly bool) {
 	name := ptrName{target: b.serviceWireName, occurrences: 1, isClusterIP: true}
 	for _, addr := range svc.ClusterIPs {
@@ -256,8 +255,8 @@ func (b *recordBuilder) endpointName(backend *model.Backend) (name string, dashe
 	return prependLabels(b.serviceWireName, dashedLabel(backend.Addr.Addr())), true
 }
 
-// topologyDistance ranks a backend by the Service's trafficDistribution, as seen from node. Answers list lower values
-// first. They never omit distant endpoints, so they still follow the DNS specification.
+// topologyDistance returns how far a backend is from node, according to the Service's trafficDistribution. DNS answers
+// list the nearest backends first. They still include all others, as the Kubernetes DNS specification requires.
 func topologyDistance(svc *model.Service, backend *model.Backend, node *model.Node) uint8 {
 	hasPreference := svc.PreferSameNode || svc.PreferSameZone
 	switch {
@@ -301,11 +300,10 @@ func (r serviceRecords) equal(other serviceRecords) bool {
 	return slices.EqualFunc(r.names, other.names, sameName) && slices.Equal(r.ptrs, other.ptrs)
 }
 
-// intersectRecords returns the records that old and next have in common. They are safe to serve during the transition
-// from old to next.
+// intersectRecords returns the records that old and next have in common, which are safe to serve during the update.
 //
-// If a name is in both but all its records differ, it keeps the old records. Otherwise clients would cache an NXDOMAIN.
-// This is safe because the old addresses stay programmed until the new ones are published.
+// A name that is in both, but with entirely different records, keeps its old records. Otherwise it would briefly
+// vanish, and clients would cache the NXDOMAIN. The old addresses keep working until the new ones are published.
 func intersectRecords(old, next serviceRecords) serviceRecords {
 	common := serviceRecords{serviceWireName: old.serviceWireName}
 	compareName := func(n nameRecords, name string) int { return strings.Compare(n.name, name) }
@@ -327,7 +325,7 @@ func intersectRecords(old, next serviceRecords) serviceRecords {
 		common.names = append(common.names, kept)
 	}
 
-	// An address keeps its old PTR records as long as it has any in next.
+	// Keep the old PTR records of every address that is still present in next.
 	remainingAddrs := map[netip.Addr]bool{}
 	for _, p := range next.ptrs {
 		remainingAddrs[p.addr] = true

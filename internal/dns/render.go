@@ -54,7 +54,7 @@ type rrset struct {
 	qtype           uint16
 	answerCount     uint16 // number of answer records
 	additionalCount uint16 // number of additional records, which follow the answers
-	nearestCount    uint16 // number of leading A or AAAA records that have the lowest topology distance
+	nearestCount    uint16 // how many A or AAAA records, from the first, belong to the topologically nearest endpoints
 	hasAllRecords   bool   // false if records were left out because no message could hold them
 	body            string // the records in wire format
 }
@@ -66,7 +66,7 @@ func (s *rrset) addrRecordLen() int { return len(s.body) / int(s.answerCount) }
 type nameEntry struct {
 	name          string // in wire format
 	rrsets        []rrset
-	namespaceRefs int // reference count, used only for the names of namespaces; see Table.addNamespaceRefs
+	namespaceRefs int // reference count of a NAMESPACE.svc or NAMESPACE.pod name; see Table.addNamespaceRefs
 }
 
 func (e *nameEntry) key() string { return e.name }
@@ -132,9 +132,8 @@ func renderAddrSet(items []addrRecord, qtype uint16, ttl uint32) rrset {
 	return set
 }
 
-// renderSRVSet renders the SRV records of a name, followed by the addresses of their targets as additional records.
-// Weights are computed as in CoreDNS: 100 is divided by the number of items, before duplicates of the same target and
-// port are dropped.
+// renderSRVSet renders the SRV records of a name, followed by the addresses of their targets as additional records. As
+// in CoreDNS, each weight is 100 divided by len(items), and that count includes duplicates.
 func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 	const maxBodyLen = maxMessageLen - 2*maxNameLen - headerLen
 	type targetPort struct {
@@ -170,8 +169,8 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 		set.answerCount++
 	}
 
-	// Append the targets' addresses, each with a compression pointer to its target as the owner. Skip targets that are too
-	// far into the message for a pointer; such a reply is far too large for UDP anyway.
+	// Append the targets' addresses as additional records. Their names are compression pointers, which reach only the
+	// first 16 KiB of a message, so skip targets beyond that. Such a reply is far too large for UDP anyway.
 	for _, glue := range glueRecords(items) {
 		offset, ok := targetOffsets[glue.srvTarget]
 		if ok && offset <= maxPointerOffset && len(body) < maxBodyLen {
@@ -184,7 +183,7 @@ func renderSRVSet(name string, items []addrRecord, ttl uint32) rrset {
 	return set
 }
 
-// glueRecords returns one item for each distinct address and SRV target, sorted by address.
+// glueRecords returns the addresses for the additional section of an SRV answer, sorted and without duplicates.
 func glueRecords(items []addrRecord) []addrRecord {
 	glue := slices.DeleteFunc(slices.Clone(items), func(item addrRecord) bool { return item.port == 0 })
 	slices.SortFunc(glue, func(a, b addrRecord) int {
@@ -193,8 +192,8 @@ func glueRecords(items []addrRecord) []addrRecord {
 	return slices.CompactFunc(glue, func(a, b addrRecord) bool { return a.addr == b.addr && a.srvTarget == b.srvTarget })
 }
 
-// appendRecordHeader appends the part of a record that precedes its data. owner is a compression pointer, and length is the
-// size of the data.
+// appendRecordHeader appends the part of a record that precedes its data. owner is a compression pointer, and length is
+// the size of the data.
 func appendRecordHeader(b []byte, owner, qtype uint16, ttl uint32, length int) []byte {
 	b = binary.BigEndian.AppendUint16(b, owner)
 	b = binary.BigEndian.AppendUint16(b, qtype)

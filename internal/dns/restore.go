@@ -34,8 +34,8 @@ func (t *Table) Restore(saved ...[]byte) error {
 		}
 	}
 
-	// Only records were saved, not Services. The base snapshot therefore gets just the namespaces, and the records become
-	// overrides, which the next update compares with the real Services.
+	// The saved state holds DNS records, but no Service objects to compute them from. So t.base gets only the namespaces,
+	// and the records go into t.recordOverrides. The next update compares them with the real Services.
 	tree := t.newBaseTree()
 	t.base = model.EmptySnapshot().Edit(func(edit *model.Editor) {
 		for ns := range state.namespaces {
@@ -88,7 +88,7 @@ func (s *restoredState) applyChunk(d *decoder) error {
 	for ns := d.readString(); ns != ""; ns = d.readString() {
 		name := model.ServiceName{Namespace: ns, Name: d.readString()}
 		records := d.readRecords(name)
-		// A Service without records marks a deletion.
+		// A deleted Service is saved as a Service without records.
 		if len(records.names) > 0 || len(records.ptrs) > 0 {
 			s.services[name] = records
 		} else {
@@ -141,7 +141,7 @@ func (d *decoder) readUvarint() uint64 {
 func (d *decoder) readBytes(n uint64) []byte {
 	if n > uint64(len(d.buf)) {
 		d.fail()
-		return make([]byte, min(n, 6)) // callers index into fixed-size fields of up to 6 bytes
+		return make([]byte, min(n, 6)) // return zeros, so that callers that read up to 6 fixed bytes do not panic
 	}
 	out := d.buf[:n]
 	d.buf = d.buf[n:]

@@ -66,7 +66,7 @@ func (s *State) AppendChanges(b []byte, since *State) []byte {
 	if since != nil && !changed {
 		return b[:start] // nothing has changed, so drop the header again
 	}
-	return appendString(b, "") // ends the Services
+	return appendString(b, "") // an empty string terminates the list of Services
 }
 
 // possiblyChangedServices returns the sorted names of the Services whose records may differ between old and s.
@@ -78,7 +78,7 @@ func (s *State) possiblyChangedServices(old *State, changes []model.ServiceChang
 	names = slices.AppendSeq(names, maps.Keys(s.recordOverrides))
 	names = slices.AppendSeq(names, maps.Keys(old.recordOverrides))
 
-	// New options or a new node location can affect any Service.
+	// Any Service's records may differ if the DNS options have changed, or the node's name or topology zone.
 	if s.zone != old.zone || locationOf(s.base.Node) != locationOf(old.base.Node) {
 		for svc := range s.base.Services() {
 			names = append(names, svc.Name)

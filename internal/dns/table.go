@@ -18,8 +18,8 @@ type Table struct {
 	mu   sync.Mutex
 	zone *zone
 	base *model.Snapshot // the last published snapshot
-	// recordOverrides holds the records that are served for a Service instead of those computed from base. A Service is here if
-	// Withdraw has removed some of its records, if Publish held it back, or if it was restored from disk.
+	// recordOverrides holds the served records of Services that do not match the snapshot in base. That happens in three
+	// cases: Withdraw has removed some records, Publish has skipped the Service, or the records were restored from disk.
 	recordOverrides map[model.ServiceName]serviceRecords
 	// cachedRecords holds the records of large Services in base, so that they are not recomputed on every change.
 	cachedRecords map[*model.Service]serviceRecords
@@ -41,8 +41,8 @@ type serviceChange struct {
 	name            model.ServiceName
 	old, new        *model.Service // the Service in Table.base and in the next snapshot
 	served, desired serviceRecords
-	// computeDesiredLater is true if desired is not computed yet, because nothing is served for the Service so far. Publish computes
-	// it later, so that the initial sync holds only a few records in memory at a time.
+	// computeDesiredLater is true if desired is still empty, and Publish must compute it. It is set for Services that have
+	// no records yet, so that the initial sync does not hold the records of all Services in memory at once.
 	computeDesiredLater bool
 }
 
@@ -93,7 +93,7 @@ func (t *Table) SetOptions(options Options) {
 	clear(t.cachedRecords)
 	t.pending = pendingUpdate{}
 
-	// Build a new tree from the last snapshot. Services with overrides keep the records that are served now.
+	// Rebuild the tree from the last snapshot. Services in t.recordOverrides keep their current records.
 	old := t.tree.Load()
 	edit := t.newBaseTree()
 	t.setNameserver(edit, t.dnsServiceAddrs())
@@ -194,7 +194,7 @@ func (t *Table) Withdraw(ctx context.Context, next *model.Snapshot) error {
 		if edit.tree == nil {
 			edit = t.tree.Load().startEdit()
 		}
-		// Remember what is served now, because Publish continues from there.
+		// Remove the withdrawn records. Remember the remaining ones, because Publish applies its changes on top of them.
 		t.replaceRecords(edit, change.name.Namespace, change.served, kept)
 		t.recordOverrides[change.name] = kept
 		change.served = kept
@@ -217,7 +217,7 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	defer t.mu.Unlock()
 
 	if t.isRestored && !next.Complete {
-		return nil // the restored records are better than a partial snapshot
+		return nil // keep serving the records from disk until the initial sync has finished
 	}
 
 	edit := t.tree.Load().startEdit()
@@ -226,7 +226,7 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		clear(t.cachedRecords) // the order of their addresses depends on the node's location
 	}
 
-	// Reset the overrides with a new map, because ranging over a once large map stays slow even after it is cleared.
+	// Allocate a new map instead of clearing the old one. Go maps never shrink, so ranging over it would stay slow.
 	t.recordOverrides = map[model.ServiceName]serviceRecords{}
 	for _, change := range update.changes {
 		if change.computeDesiredLater {
@@ -245,12 +245,12 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 		}
 
 		t.replaceRecords(edit, change.name.Namespace, change.served, change.desired)
-		if change.name == t.zone.dnsService { // the NS record follows the addresses of the DNS Service
+		if change.name == t.zone.dnsService { // the zone's NS record includes the DNS Service's addresses
 			t.setNameserver(edit, change.new.ClusterAddrs())
 		}
 	}
 
-	// A new namespace gains one reference, and a deleted one loses it.
+	// Create NAMESPACE.svc and NAMESPACE.pod for new namespaces, and release those names for deleted ones.
 	for _, ns := range update.changedNamespaces {
 		delta := boolToInt(next.HasNamespace(ns)) - boolToInt(t.base.HasNamespace(ns))
 		t.addNamespaceRefs(edit, ns, delta)
@@ -266,9 +266,9 @@ func (t *Table) Publish(ctx context.Context, next *model.Snapshot, held func(mod
 	return nil
 }
 
-// prepareUpdate finds the Services whose served records may differ from those in next. These are the Services that
-// changed since t.base, those with overrides, and those that depend on the node's location if that has changed. The
-// result is kept in t.pending for the next phase.
+// prepareUpdate finds the Services whose records may change with the snapshot next. These are the Services that differ
+// from t.base, those in t.recordOverrides and, if the node's topology zone has changed, those that depend on it. It
+// caches the result in t.pending, so that Publish can reuse the work of Withdraw.
 func (t *Table) prepareUpdate(next *model.Snapshot) *pendingUpdate {
 	if t.pending.next == next {
 		return &t.pending // an earlier phase has already computed it
@@ -366,7 +366,7 @@ func (t *Table) replaceRecords(edit treeEdit, namespace string, from, to service
 		}
 	}
 
-	// A Service holds one reference to its namespace while it has any names.
+	// NAMESPACE.svc must exist while any Service has names below it, so count this Service as a reference.
 	delta := boolToInt(len(to.names) > 0) - boolToInt(len(from.names) > 0)
 	t.addNamespaceRefs(edit, namespace, delta)
 }

@@ -53,7 +53,7 @@ func (v View) Records() []Record {
 		groups = append(groups, decodeRRSets(entry.name, entry.rrsets...))
 	}
 
-	// PTR records and dashed names are not stored, so render them here.
+	// The table does not store PTR records or generated names such as 10-244-1-5.SERVICE, so render them here.
 	z := v.tree.zone
 	for entry := range v.tree.addresses.values() {
 		reverseName := ReverseName(entry.addr())
@@ -61,7 +61,7 @@ func (v View) Records() []Record {
 		ptrSet := rrset{qtype: TypePTR, answerCount: answer.Answers, body: string(body)}
 		groups = append(groups, decodeRRSets(reverseName, ptrSet))
 
-		// Each dashed name (10-244-1-5.SERVICE) is listed once, unless a stored hostname spells the same name.
+		// List each dashed name (10-244-1-5.SERVICE) once. Skip it if a pod's hostname has already produced the same name.
 		for i, name := range entry.names {
 			if !name.isDashed || entry.repeatsPreviousName(i) {
 				continue

@@ -59,7 +59,7 @@ type zone struct {
 	dnsService      model.ServiceName
 	options         Options
 	ttl             uint32
-	hasNestedDomain bool // some extra domain ends with domain, so it may be a longer match
+	hasNestedDomain bool // an extra domain is a subdomain of domain, and takes precedence for its names
 }
 
 func newZone(z Zone) (*zone, error) {
@@ -154,15 +154,16 @@ const (
 	ip6Arpa    = "\x03ip6\x04arpa\x00"
 )
 
-// matchZone finds the zone of the cluster that contains n, preferring the longest domain. depth is the number of labels
-// of n below the apex of that zone. If the zone is one of Options.ExtraDomains, extraDomain is its wire name.
+// matchZone finds the most specific cluster domain or reverse zone that contains n. depth is the number of labels in
+// front of the zone, such as 3 for web.prod.svc.cluster.local. extraDomain is set if the zone is one of
+// Options.ExtraDomains.
 func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
 	depth, ok = n.depthBelow(z.domain, z.labelCount)
 	if ok && !z.hasNestedDomain {
 		return depth, "", true
 	}
 
-	// A longer domain leaves fewer labels below it, so the smallest depth wins.
+	// Prefer the most specific domain, which is the one with the fewest labels of n in front of it.
 	for _, domain := range z.options.ExtraDomains {
 		domainDepth, contains := n.depthBelow(domain, countLabels(domain))
 		if contains && (!ok || domainDepth < depth) {
@@ -175,7 +176,6 @@ func (z *zone) matchZone(n *Name) (depth int, extraDomain string, ok bool) {
 		return depth, extraDomain, true
 	}
 
-	// No domain matches, so try the reverse zones.
 	for _, cidr := range z.reverseCIDRs {
 		if depth, ok := n.matchReverseZone(cidr); ok {
 			return depth, "", true

@@ -45,7 +45,8 @@ type Conn struct {
 	replyCount        int
 	out               outgoingMessages
 
-	// Callbacks for raw. They are created once and exchange data through fields, because a new closure would allocate.
+	// recvmmsg and sendmmsg are the callbacks for rawConn. They are created once, because a new closure would allocate.
+	// The fields below carry their input and results.
 	recvmmsg, sendmmsg func(fd uintptr) bool
 	msgsToSend         []mmsghdr     // input of sendmmsg
 	lastMsgCount       int           // number of messages that the last system call transferred
@@ -150,7 +151,7 @@ func (c *Conn) Flush() error {
 			return err
 		case errors.Is(err, unix.EINTR):
 			continue
-		default: // the first message failed; retry its datagrams one by one, then go on
+		default: // the first unsent message has failed; send its datagrams one by one instead
 			if err := c.sendUnsegmented(&unsent[0].hdr); err != nil {
 				return err
 			}

@@ -38,7 +38,6 @@ func (c *Conn) packReplies() []mmsghdr {
 			continue
 		}
 
-		// Start a message with this reply.
 		first := vecCount
 		segmentSize := len(c.replies[i])
 		out.setDatagram(vecCount, c.replies[i])
@@ -51,7 +50,7 @@ func (c *Conn) packReplies() []mmsghdr {
 			}
 			size := len(c.replies[j])
 			if size > segmentSize && vecCount-first > 1 {
-				continue // that would make more than one datagram shorter than the segment size
+				continue // only the last datagram may be shorter, and the message already has several short ones
 			}
 
 			packed[j] = true
@@ -61,7 +60,8 @@ func (c *Conn) packReplies() []mmsghdr {
 				continue
 			}
 
-			// The sizes differ, so the message ends here. The shorter datagram must be last, so swap the two if needed.
+			// A datagram of a different size completes the message. The kernel needs the shorter one last, so swap them if
+			// needed.
 			if size > segmentSize {
 				out.vecs[first], out.vecs[first+1] = out.vecs[first+1], out.vecs[first]
 				segmentSize = size
@@ -110,7 +110,7 @@ func (c *Conn) sameClient(i, j int) bool { return i == j || c.senders[i] == c.se
 func (c *Conn) sendUnsegmented(failed *unix.Msghdr) error {
 	datagrams := unsafe.Slice(failed.Iov, failed.Iovlen)
 	if len(datagrams) == 1 {
-		return nil // it was not segmented, so it would fail again
+		return nil // a single datagram has no segments to split, so a retry would fail too
 	}
 
 	for i := range datagrams {

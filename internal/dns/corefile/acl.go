@@ -65,13 +65,13 @@ func (as aclRules) actionFor(q *directive.Query) directive.Action {
 // and blocks all clients.
 func (p *parser) parseACL(l *line) error {
 	var rule aclRule
-	zones, err := p.directiveZones(l, l.words[1:]) // err is ignored below if the acl uses a variable
+	zones, err := p.directiveZones(l, l.words[1:])
 	policies := l.block
 	if envVar := l.firstEnvVar(); envVar != "" {
 		p.warn(l, "minato does not know CoreDNS's environment variable %s, so this acl blocks all clients", envVar)
 		policies = []*line{{words: []string{"block"}}}
 
-		// If the zones are invalid or contain a variable themselves, block all names. The copy of l omits its block.
+		// Block queries for all names if the zone arguments are invalid or contain an environment variable.
 		zonesUnknown := err != nil || (&line{words: l.words}).firstEnvVar() != ""
 		if zonesUnknown {
 			zones = []string{"."}
@@ -122,7 +122,7 @@ func parseACLPolicy(option *line) (policy aclPolicy, err error) {
 		}
 	}
 
-	// A section with a wildcard matches everything, just like a missing section. CoreDNS also takes the type None as *.
+	// "type *" and "net *" match everything, so treat them as if they were absent. CoreDNS reads "type None" as "type *".
 	for section, words := range valuesBySection {
 		if slices.Contains(words, "*") || (section == "type" && slices.Contains(words, "None")) {
 			delete(valuesBySection, section)

@@ -55,7 +55,8 @@ func (a *Applier) Publish(_ context.Context, next *model.Snapshot, _ func(model.
 		a.applyOrReport(next.DNS)
 	}
 
-	// Record that the API server's configuration has arrived. Without a Corefile, the defaults count as valid.
+	// The configuration has arrived from the API server. If the cluster has no Corefile, the default settings count as
+	// valid.
 	if next.DNSSynced {
 		a.hasHadValidSettings = a.hasHadValidSettings || a.Problem() == ""
 		a.hasValidConfig.Store(a.hasHadValidSettings)
@@ -80,8 +81,8 @@ func (a *Applier) HasValidConfig() bool { return a.hasValidConfig.Load() }
 // ActiveConfig returns the active configuration, or nil if there is none. It is safe for concurrent use.
 func (a *Applier) ActiveConfig() *model.DNSConfig { return a.activeConfig.Load() }
 
-// ProcessSettings returns the process-wide part of the active configuration. It is meant for Publishers that run after
-// the Applier.
+// ProcessSettings returns the HTTP addresses and the lameduck period of the active Corefile. Call it from a Publisher
+// that runs after the Applier.
 func (a *Applier) ProcessSettings() ProcessSettings { return a.processSettings }
 
 // applyOrReport applies config. If that fails, it logs the error and stores it for Problem. The previous settings then
@@ -89,7 +90,8 @@ func (a *Applier) ProcessSettings() ProcessSettings { return a.processSettings }
 func (a *Applier) applyOrReport(config *model.DNSConfig) {
 	a.lastSeenConfig = config
 	if err := a.apply(config); err != nil {
-		// Find the ConfigMap to name in the message: that of the file with the error, or else that of the Corefile.
+		// The error message names the ConfigMap that holds the faulty file. If that is unknown, it names the Corefile's
+		// ConfigMap.
 		name := "coredns"
 		if config != nil {
 			name = cmp.Or(config.ConfigMaps[caddytree.MainFile], name)

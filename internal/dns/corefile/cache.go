@@ -184,11 +184,11 @@ func parsePrefetch(option *line) (prefetch forward.Prefetch, err error) {
 
 // parseServeStale parses "serve_stale [DURATION [immediate [TTL [RECHECK]] | verify [TIMEOUT [TTL [RECHECK]]]]]".
 func parseServeStale(option *line, stale *forward.ServeStale) (err error) {
-	// PreferPositive comes from another option, serve_stale_policy, so it is kept.
+	// Reset to the defaults, but keep PreferPositive, which the separate option serve_stale_policy sets.
 	*stale = forward.ServeStale{MaxAge: time.Hour, PreferPositive: stale.PreferPositive}
 	args := option.words[1:]
 
-	// All arguments except the mode are durations. fields lists where they go, in order; verify takes one more.
+	// fields lists the destination of each duration argument, in order. The mode "verify" has an additional TIMEOUT.
 	fields := []*time.Duration{&stale.MaxAge, &stale.TTL, &stale.RecheckInterval}
 	if len(args) > 1 {
 		stale.Verify = strings.EqualFold(args[1], "verify")

@@ -77,7 +77,7 @@ func Parse(text string, custom map[string]string, env Environment) (*Config, err
 		return nil, err
 	}
 
-	// Split each server block by port, because its keys may name several.
+	// A server block may list several ports, as in "a.org:53 b.org:5353 {". Split it into one block per port.
 	var blocks []serverBlock
 	for _, b := range convertLines(tree.Servers) {
 		keyed, err := p.parseBlockKeys(b)
@@ -109,7 +109,7 @@ type parser struct {
 	usesDefaultCorefile bool              // there is no Corefile, so defaultCorefile is parsed
 	hasClusterDomain    bool              // some kubernetes directive serves the cluster domain
 	config              Config            // the result; config.Server holds the port being parsed
-	totalParseCost      int               // counted against maxParseCost
+	totalParseCost      int               // in words; limited by maxParseCost
 
 	blockIndexByZone map[string]int               // index into config.Server.Servers, by zone
 	steps            map[stepKey]directive.Plugin // the plugins in config.Server.Steps
@@ -128,7 +128,7 @@ const (
 	maxParseCost = 1 << 20
 	// maxDirectives limits the total number of zones and directives.
 	maxDirectives = 10_000
-	// minDirectiveCost is the least that one directive, or one zone of a server block, counts against maxParseCost.
+	// minDirectiveCost is the minimum parse cost of a directive. With it, maxParseCost also enforces maxDirectives.
 	minDirectiveCost = maxParseCost / maxDirectives
 )
 
@@ -149,7 +149,7 @@ func (p *parser) parseServerBlock(b serverBlock) error {
 			return err
 		}
 
-		// Start the zone's settings, or add to those of an earlier block for the same zone.
+		// Create the settings for this zone. If an earlier server block has the same zone, merge into its settings instead.
 		p.seenDirectives = map[string]bool{}
 		if _, ok := p.blockIndexByZone[p.currentZone]; ok {
 			p.warn(b.line, "there is already a server block for %s: minato uses both, but CoreDNS refuses such a Corefile",
@@ -170,7 +170,7 @@ func (p *parser) parseServerBlock(b serverBlock) error {
 	return nil
 }
 
-// addParseCost adds words to the work done so far, and returns an error once the total exceeds maxParseCost.
+// addParseCost adds a number of words to the total parse cost. It fails if the Corefile has become too large.
 func (p *parser) addParseCost(l *line, words int) error {
 	p.totalParseCost += words
 	if p.totalParseCost > maxParseCost {

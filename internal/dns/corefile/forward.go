@@ -24,8 +24,8 @@ var proxyPlugin = plugin{
 	doc:   "like `forward`, without options",
 }
 
-// parseProxy parses the obsolete proxy directive as a forward. The two differ in their options and kinds of upstreams,
-// so a proxy with options, or one that is not a valid forward, is reported as unsupported.
+// parseProxy parses the obsolete proxy directive like a forward directive. proxy had different options and kinds of
+// upstreams, so it is reported as unsupported if it has options or is not also a valid forward.
 func (p *parser) parseProxy(l *line) error {
 	if len(l.block) > 0 {
 		return p.warnUnsupported(l)
@@ -99,7 +99,8 @@ func (p *parser) isShadowed(rule *forward.Rule) bool {
 			continue
 		}
 
-		// The earlier forward wins if it covers the whole server block, or if rule's zone is equal to or below its own.
+		// An earlier forward takes all of this rule's queries if it is for the whole server block, for the same zone, or for
+		// a parent zone. For example, "forward example.org" shadows a later "forward a.example.org".
 		prefix, hasSuffix := strings.CutSuffix(rule.Zone, earlier.Zone)
 		coversZone := hasSuffix && (prefix == "" || strings.HasSuffix(prefix, "."))
 		if earlier.Zone == "." || earlier.Zone == earlier.ServerZone || coversZone {
@@ -136,7 +137,7 @@ func (f *forwardParser) parseUpstream(l *line, upstream string) error {
 // or [ADDRESS%NAME]:PORT.
 func (f *forwardParser) parseTLSUpstream(l *line, upstream, addr string) error {
 	settings := f.tls
-	// Take %NAME, the TLS server name, out of the address. Then put back the "]" and ":PORT" that followed it.
+	// Extract the TLS server name: "[::1%dns.example]:853" becomes the name "dns.example" and the address "[::1]:853".
 	if host, name, ok := strings.Cut(addr, "%"); ok {
 		if settings.ServerName != "" {
 			return l.errorf("forward: %s has a name of its own, so tls_servername is not allowed", upstream)
@@ -202,8 +203,8 @@ func (f *forwardParser) addUpstreamsFromFile(l *line, name string) error {
 	switch {
 	case path.Clean(name) == "/etc/resolv.conf":
 		addrs = f.env.Resolvers.Upstreams
-		// If the host's resolvers are given as a file, the forwarder reads that file itself and inserts its servers at this
-		// position.
+		// If the host's resolvers are given as a file instead of addresses, the forwarder reads that file at run time. Record
+		// where in the list of upstreams its nameservers belong.
 		if len(addrs) == 0 && f.rule.ResolvConf == "" {
 			f.rule.ResolvConf = f.env.Resolvers.ResolvConf
 			f.rule.ResolvConfIndex = len(f.rule.Upstreams)
@@ -246,7 +247,7 @@ func (f *forwardParser) parseTLSOption(option *line) error {
 		}
 	}
 
-	// A later tls option replaces an earlier one. A nil text is a file that was not found.
+	// A later tls option replaces an earlier one. texts[i] is nil if the i-th file was not found.
 	f.tls.RootCAs = nil
 	f.tls.Certificates = nil
 	if len(args) >= 2 && texts[0] != nil && texts[1] != nil {

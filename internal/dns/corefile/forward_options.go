@@ -34,8 +34,8 @@ var upstreamOrderOptions = []string{"policy", "failover", "max_fails", "max_conn
 
 // parseOptions parses the block of a forward directive.
 //
-// If the block has an option that affects the order of upstreams, the policy defaults to random, as in CoreDNS. Without
-// such an option, CoreDNS may send any query to any upstream, so minato is free to use forward.Fastest.
+// The default policy depends on the options. If one of them affects the order of upstreams, the default is random, as
+// in CoreDNS. Otherwise it is forward.Fastest, which is compatible because CoreDNS may send any query to any upstream.
 func (f *forwardParser) parseOptions(l *line) error {
 	for _, optionLine := range l.block {
 		// A line may hold several options, as in "policy random max_fails 3". Parse one of them per iteration.
@@ -152,7 +152,7 @@ func parseHealthCheck(option *line, retries *forward.RetryConfig) error {
 		case args[0] == "no_rec":
 			retries.HealthCheckNoRec = true
 		case args[0] == "domain" && len(args) > 1:
-			args = args[1:] // move on to the name
+			args = args[1:] // skip the keyword "domain"
 			if _, ok := dns.ParseName(args[0]); !ok {
 				return option.errorf("health_check: %q is not a domain name", args[0])
 			}
@@ -179,8 +179,8 @@ func appendRcodes(codes []int, option *line) ([]int, error) {
 	return codes, nil
 }
 
-// parseLimitArg parses the single number that an option takes. In a Corefile, 0 means no limit, and the value of the
-// parameter unlimited is returned instead.
+// parseLimitArg parses an option with one numeric limit, such as "max_fails 3". For 0, which means "no limit" in a
+// Corefile, it returns the value unlimited.
 func parseLimitArg(option *line, unlimited int) (int, error) {
 	n, err := parseNumberArg(option, math.MaxInt32)
 	return cmp.Or(n, unlimited), err

@@ -49,7 +49,7 @@ func (p *parser) parseHosts(l *line) error {
 			p.warnMissingHostsFile(l, file)
 			continue
 		}
-		if err := p.addParseCost(l, len(text)/8); err != nil { // count 8 bytes as one word
+		if err := p.addParseCost(l, len(text)/8); err != nil { // estimate one word per 8 bytes of the file
 			return err
 		}
 
@@ -99,8 +99,9 @@ func (p *parser) parseHostsBlock(l *line, list *Hosts) error {
 // DefaultHostsFile is the file that CoreDNS reads when a hosts directive names no file.
 const DefaultHostsFile = "/etc/hosts"
 
-// warnMissingHostsFile reports a hosts file that is not in the ConfigMaps. This is harmless unless the CoreDNS pod has
-// the file: users often name a nonexistent file only so that they can list zones after it.
+// warnMissingHostsFile warns that a hosts file is not in the ConfigMaps. The warning counts as harmless if the CoreDNS
+// pod does not have the file either. Users often name a dummy file, because the syntax requires a file before the
+// zones.
 func (p *parser) warnMissingHostsFile(l *line, file string) {
 	problem := model.DNSProblem{
 		Code: codeHostsFileMissing,
@@ -159,8 +160,8 @@ func addHostsEntry(hosts *Hosts, words []string) bool {
 	return valid
 }
 
-// maxAddrsToDeduplicate is the number of addresses per name above which duplicates are no longer detected. This keeps parsing a
-// long list fast.
+// maxAddrsToDeduplicate is the number of addresses per name above which duplicates are no longer detected. This keeps
+// parsing a long list fast.
 const maxAddrsToDeduplicate = 256
 
 // Hosts maps names to addresses, like /etc/hosts.
@@ -229,7 +230,7 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 			return nil, fmt.Errorf("hosts: %q is not a domain name", name)
 		}
 		if !compiled.coversName([]byte(wire)) {
-			continue // as in CoreDNS, such a name gets no PTR record either
+			continue // as in CoreDNS, a name outside the zones gets no records, not even a PTR
 		}
 		if parent, ok := strings.CutPrefix(wire, "\x01*"); ok { // a first label of "*", in wire format
 			compiled.wildcards[parent] = addrs
@@ -240,7 +241,8 @@ func (h Hosts) compile() (compiled *compiledHosts, err error) {
 		for _, a := range addrs {
 			if !h.NoReverse {
 				reverse := dns.ReverseName(a)
-				compiled.hostsByReverseName[reverse] = append(compiled.hostsByReverseName[reverse], mdns.Fqdn(strings.ToLower(name)))
+				compiled.hostsByReverseName[reverse] = append(compiled.hostsByReverseName[reverse],
+					mdns.Fqdn(strings.ToLower(name)))
 			}
 		}
 	}
@@ -252,9 +254,10 @@ func (h *compiledHosts) coversName(name []byte) bool {
 	return len(h.zones) == 0 || h.zones.Contains(name)
 }
 
-// answerFromHosts answers q from the first list that contains its name. If no list does, it returns nil to pass q to
-// the next plugin. As in CoreDNS, the result is SERVFAIL instead if the name is in a list's zones and no such list has
-// fallthrough for it.
+// answerFromHosts answers q from the first hosts list that contains its name. For an unlisted name, it returns nil to
+// pass q to the next plugin.
+//
+// As in CoreDNS, an unlisted name inside a list's zones gets SERVFAIL instead, unless a fallthrough option covers it.
 func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Action {
 	wire := q.Name.Wire()
 	// A PTR query is looked up in all lists, whatever their zones, and always falls through if it is not found.
@@ -270,7 +273,8 @@ func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Actio
 		wildcard := h.wildcards[string(parentName(wire))]
 		names := h.hostsByReverseName[string(wire)]
 
-		// With fallthrough_unsupported, a listed name counts as unlisted for types other than A and AAAA.
+		// The option fallthrough_unsupported passes query types other than A and AAAA to the next plugin, even for a listed
+		// name.
 		typeFallsThrough := h.fallthroughUnsupported && q.Type != mdns.TypeA && q.Type != mdns.TypeAAAA &&
 			h.fallthroughZones.Contains(wire)
 		hasAddrs := !typeFallsThrough && (exact != nil || wildcard != nil)
@@ -291,8 +295,8 @@ func answerFromHosts(lists []*compiledHosts, q *directive.Query) directive.Actio
 // parentName strips the first label from a name in wire format. For the root, the result is empty.
 func parentName(wire []byte) []byte { return wire[1+int(wire[0]):] }
 
-// buildReply answers an address query from exact, or from wildcard if exact has no address of the queried family. It
-// answers a PTR query from names.
+// buildReply builds the reply for a name in the hosts list. exact holds the name's own addresses. wildcard holds those
+// of a matching "*" entry, which are used if exact has none of the queried family. names answers a PTR query.
 func (h *compiledHosts) buildReply(q *directive.Query, exact, wildcard []netip.Addr, names []string) *directive.Reply {
 	reply := &directive.Reply{}
 	reply.AddAddrs(q, h.ttl, exact)

@@ -19,8 +19,8 @@ func (p *parser) warnUnsupported(l *line) error {
 	return nil
 }
 
-// noopPlugin returns a plugin that is accepted silently, because minato always behaves that way or only CoreDNS needs
-// it.
+// noopPlugin returns a plugin that is ignored without a warning. Either minato has the feature built in, or does not
+// need it.
 func noopPlugin(name string, onRepeat repeatPolicy) plugin {
 	return plugin{
 		name:     name,
@@ -59,8 +59,8 @@ var autopathPlugin = plugin{
 	doc:   "[ignored](#autopath-and-ndots)",
 }
 
-// parseAutopath warns that autopath has no effect. The warning is harmless only for @kubernetes, the pod's own search
-// path. A search path from a file may contain domains that clients do not try.
+// parseAutopath warns that autopath has no effect. With "autopath @kubernetes" that is harmless, because pods try their
+// search domains themselves. With a file as the argument, it may list domains that clients would never try.
 func (p *parser) parseAutopath(l *line) error {
 	if l.words[len(l.words)-1] != "@kubernetes" {
 		return p.warnUnsupported(l)
@@ -74,14 +74,14 @@ func (p *parser) parseAutopath(l *line) error {
 	return nil
 }
 
-// externalZonePlugin returns an unsupported plugin whose zones can be delegated to another DNS server. firstZone is the
-// index of the first zone among the words of the directive.
+// externalZonePlugin returns an unsupported plugin whose warning advises moving its zones to another DNS server.
+// firstZone is the index of the first zone among the words of the directive.
 func externalZonePlugin(name string, firstZone int) plugin {
 	return plugin{
 		name: name,
 		doc:  "not supported; [keep the zone on a CoreDNS](../migrate/coredns.md#keep-a-zone-on-coredns)",
 		parse: func(p *parser, l *line) error {
-			zones, _ := p.directiveZones(l, l.words[min(firstZone, len(l.words)):]) // without zones, there is no advice
+			zones, _ := p.directiveZones(l, l.words[min(firstZone, len(l.words)):]) // on error, the warning just has no advice
 			p.warnProblem(l, model.DNSProblem{Text: notSupportedText(l), Advice: p.delegationAdvice(zones)})
 			return nil
 		},
@@ -113,7 +113,8 @@ func (p *parser) parseView(l *line) error {
 		Text: "minato cannot evaluate a view, so the server block " +
 			strings.Join(p.blockZones, " ") + " serves nobody",
 	}
-	// A view that depends on the client, such as client_ip(), would not work on a second CoreDNS either.
+	// The usual advice is to forward the zone to a second CoreDNS. That does not help if the view depends on the client,
+	// as with client_ip(), because that CoreDNS would see minato as its only client.
 	for _, option := range l.block {
 		expr := strings.Join(option.words, " ")
 		if strings.Contains(expr, "_ip") || strings.Contains(expr, "metadata") {

@@ -26,7 +26,7 @@ var kubernetesPlugin = plugin{
 // clusterZones holds the settings of the kubernetes plugin that are specific to one server block.
 type clusterZones struct {
 	Zones       []string
-	Primary     string // the domain that PTR records point into; empty means the cluster domain
+	Primary     string // domain of the names in PTR answers; empty means the cluster domain
 	Fallthrough []string
 	TTL         int // seconds
 }
@@ -66,8 +66,7 @@ func (p *parser) parseKubernetes(l *line) error {
 
 	p.warnIfOptionsDiffer(l)
 
-	// Some options go into cluster, which all server blocks share, and the others apply only to this block. Unknown names
-	// in fallthroughZones go to the next plugin.
+	// Options stored in cluster apply to all server blocks. Options stored in block apply only to the current one.
 	var fallthroughZones []string
 	cluster := &p.config.Cluster
 	block := p.currentClusterZones()
@@ -140,7 +139,8 @@ func (p *parser) parsePodsOption(option *line) error {
 	return nil
 }
 
-// recordReverseZones records the reverse zones of a kubernetes directive, except for those that fall through.
+// recordReverseZones makes the cluster authoritative for the reverse zones of a kubernetes directive. It skips zones
+// that the directive's fallthrough option covers.
 func (p *parser) recordReverseZones(zones, fallthroughZones []string) {
 	cluster := &p.config.Cluster
 	for _, zone := range zones {
@@ -160,8 +160,8 @@ func (p *parser) recordReverseZones(zones, fallthroughZones []string) {
 // with each of them.
 const maxExtraDomains = 256
 
-// recordClusterDomains records the zones of a kubernetes directive that are not reverse zones. Those that differ from
-// the cluster domain become extra domains. PTR records point into the first one.
+// recordClusterDomains records the domains of a kubernetes directive, ignoring reverse zones. Any domain other than the
+// cluster domain is added to Options.ExtraDomains. PTR answers use the first domain in the list.
 func (p *parser) recordClusterDomains(l *line, zones []string) error {
 	cluster := &p.config.Cluster
 	block := p.currentClusterZones()
@@ -213,8 +213,8 @@ func (p *parser) servesClusterDomain(b serverBlock) bool {
 // globalKubernetesOptions are the kubernetes options that decide which names exist. They apply to all server blocks.
 var globalKubernetesOptions = []string{"pods", "endpoint_pod_names", "noendpoints", "namespaces", "ignore"}
 
-// warnIfOptionsDiffer warns if the globalKubernetesOptions of a kubernetes directive differ from those of the first one. All
-// server blocks share one name table, so minato cannot keep the options apart.
+// warnIfOptionsDiffer warns if the globalKubernetesOptions of a kubernetes directive differ from those of the first
+// one. All server blocks share one name table, so minato cannot keep the options apart.
 func (p *parser) warnIfOptionsDiffer(l *line) {
 	var options []string
 	for _, s := range l.block {
@@ -235,9 +235,11 @@ func (p *parser) warnIfOptionsDiffer(l *line) {
 	}
 }
 
-// updateClusterTTL sets the TTL of cluster names to the lowest that any server block has given them so far. minato
-// never caches these names. It still applies the cache directive's limits, so that clients get the same TTL as from
-// CoreDNS.
+// updateClusterTTL computes the TTL of cluster names in the current server block. All blocks share one TTL, so the
+// lowest one wins.
+//
+// minato never caches cluster names. It still applies the cache directive's TTL limits, so that clients get the same
+// TTL as from CoreDNS.
 func (p *parser) updateClusterTTL(blockLine *line) {
 	if !p.seenDirectives["kubernetes"] {
 		return
@@ -245,7 +247,7 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 
 	block := p.currentClusterZones()
 	cache := p.currentCache()
-	// Reverse zones count only if the directive has no other zones.
+	// Compute the TTL from the directive's domains. Use its reverse zones only if it has no domain.
 	zones := slices.DeleteFunc(slices.Clone(block.Zones), isReverseZone)
 	if len(zones) == 0 {
 		zones = block.Zones
@@ -282,12 +284,12 @@ func (p *parser) updateClusterTTL(blockLine *line) {
 	p.config.Cluster.TTL = cmp.Or(lowest, -1) // a TTL of 0 is stored as -1, because 0 selects the default
 }
 
-// addImplicitSettings adds the implicit settings of a port after its server blocks are parsed. It adds an empty root block
-// if there is none.
+// addImplicitSettings adds what the Corefile leaves out, after all server blocks of a port are parsed. It adds an empty
+// block for the root zone if there is none.
 //
-// As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If no such directive serves the
-// cluster domain, the blocks on the clients' port get an implicit one. Blocks for a subdomain of the cluster domain do
-// not.
+// As in CoreDNS, only blocks with a kubernetes directive answer for cluster names. If the Corefile has no such
+// directive for the cluster domain, one is added to each block on the port that clients query. Blocks for a subdomain
+// of the cluster domain are skipped.
 func (p *parser) addImplicitSettings(blocks []serverBlock, isClientPort bool) {
 	servers := &p.config.Server.Servers
 	if _, ok := p.blockIndexByZone["."]; !ok {
@@ -301,7 +303,7 @@ func (p *parser) addImplicitSettings(blocks []serverBlock, isClientPort bool) {
 		"but CoreDNS does not", p.env.Domain)
 	for _, s := range *servers {
 		if s.Zone == p.env.Domain || !isInZone(s.Zone, p.env.Domain) {
-			p.currentZone = s.Zone // selects the block that currentClusterZones works on
+			p.currentZone = s.Zone // currentClusterZones reads p.currentZone
 			block := p.currentClusterZones()
 			block.Zones = append(block.Zones, p.env.Domain, "in-addr.arpa", "ip6.arpa")
 		}

@@ -18,8 +18,8 @@ func (l *line) firstEnvVar() string {
 	return v
 }
 
-// sameLineBraceOptions are the options after which CoreDNS recognizes a closing brace on the same line. After any other
-// option, it treats the brace as an argument.
+// sameLineBraceOptions are the options that CoreDNS allows in a one-line block, as in "{ policy random }". After any
+// other option, CoreDNS mistakes the closing brace for an argument.
 var sameLineBraceOptions = []string{"policy", "max_fails", "max_concurrent", "expire", "tls_servername", "rcode"}
 
 // zoneListOptions are the options that take several zones.
@@ -34,7 +34,8 @@ func (p *parser) lintLines(lines []*line, parent string) (usable []*line) {
 	for _, l := range lines {
 		name := strings.TrimSpace(parent + " " + l.words[0]) // such as "forward" or "forward policy"
 
-		// An acl is never dropped, because that would admit all clients. parseACL makes it block them instead.
+		// Drop lines that use an environment variable, except in an acl. Dropping an acl would admit all clients, so parseACL
+		// blocks all clients instead.
 		if envVar := caddytree.FirstEnvVar(l.words...); envVar != "" && !strings.HasPrefix(name, "acl") {
 			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this %s has no effect", envVar, name)
 			continue
@@ -68,7 +69,7 @@ func (p *parser) lintImports(tree *caddytree.Tree) {
 		base := path.Base(imp.Pattern)
 		if v := caddytree.FirstEnvVar(base); v != "" {
 			p.warn(l, "minato does not know CoreDNS's environment variable %s, so this import has no effect", v)
-		} else if len(imp.Files) == 0 && base != "*.server" && base != "*.override" { // these two are often unused
+		} else if len(imp.Files) == 0 && base != "*.server" && base != "*.override" { // often match no file
 			p.warn(l, "import %s has no effect, because it is neither a snippet nor a file in the ConfigMaps", imp.Pattern)
 		}
 		for _, name := range imp.Files {

@@ -49,7 +49,8 @@ func (p *parser) parseLog(l *line) error {
 			Code: codeLogFormatIgnored,
 			Text: "the format of log has no effect: minato has its own",
 		})
-		// Drop the format, unless it is the only argument. CoreDNS always takes a single argument as a name.
+		// The last argument is the log format, so remove it from the names. If it is the only argument, CoreDNS treats it as
+		// a name, so keep it.
 		if len(names) > 1 {
 			names = names[:last]
 		}
@@ -89,11 +90,12 @@ func (rs logRules) Compile() (directive.Handler, error) {
 	return func(*directive.Query) directive.Action { return observer }, nil
 }
 
-// logQuery logs q if the first rule for its name selects the response class of reply.
+// logQuery logs a query according to the first log rule whose zones contain the name. That rule must list the reply's
+// class (success, denial or error), or no class at all.
 func (rs logRules) logQuery(log *slog.Logger, q *directive.Query, reply []byte) {
 	class, rcode := classifyReply(reply)
 	matchesClass := func(rule logRule) bool { return len(rule.Classes) == 0 || slices.Contains(rule.Classes, class) }
-	if !slices.ContainsFunc(rs, matchesClass) { // avoids comparing names for most queries
+	if !slices.ContainsFunc(rs, matchesClass) { // cheap check before the slower comparison of names
 		return
 	}
 

@@ -103,13 +103,17 @@ func (p *parser) parseDirective(l *line) error {
 // stepKey identifies a plugin in the server block of a zone.
 type stepKey struct{ zone, plugin string }
 
-// findOrAddPlugin returns the settings of the named plugin in the current server block. If the block's chain does not
-// have the plugin yet, it is added, with empty as its settings.
+// findOrAddPlugin returns the settings of the named plugin in the current server block. If the block does not have the
+// plugin yet, it adds the plugin with the settings in initial.
 func findOrAddPlugin[T directive.Plugin](p *parser, name string, initial T) T {
 	key := stepKey{zone: p.currentZone, plugin: name}
 	if p.steps[key] == nil {
 		p.steps[key] = initial
-		p.config.Server.Steps = append(p.config.Server.Steps, directive.Step{ServerZone: p.currentZone, Name: name, Plugin: initial})
+		p.config.Server.Steps = append(p.config.Server.Steps, directive.Step{
+			ServerZone: p.currentZone,
+			Name:       name,
+			Plugin:     initial,
+		})
 	}
 	return p.steps[key].(T)
 }

@@ -58,7 +58,6 @@ func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 			return nil, err
 		}
 
-		// Add the zones to the block for this port.
 		i := slices.IndexFunc(blocks, func(s serverBlock) bool { return s.port == uint16(port) })
 		if i < 0 {
 			i = len(blocks)
@@ -72,7 +71,7 @@ func (p *parser) parseBlockKeys(b *line) (blocks []serverBlock, err error) {
 // guessClientPort guesses the port at which the cluster's clients reach CoreDNS: the targetPort of its Service. Some
 // distributions use 5353 or 8053.
 func guessClientPort(blocks []serverBlock) uint16 {
-	// The block with the lowest rank wins.
+	// Rank each block by how likely it is to serve the cluster's clients. 0 is the most likely.
 	rank := func(b serverBlock) int {
 		hasKubernetes := b.hasDirective("kubernetes")
 		servesRoot := slices.Contains(b.zones, ".")
@@ -106,7 +105,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 		}
 	}
 
-	// Start with the client port, and queue each further port that a forward leads to.
+	// Parse the port that clients query. Then parse each port that a forward to localhost points to, and so on.
 	settingsByPort := map[uint16]directive.Settings{}
 	forwardedTo := map[uint16]bool{}
 	for queue := []uint16{clientPort}; len(queue) > 0; queue = queue[1:] {
@@ -115,7 +114,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 			continue
 		}
 
-		// The parser collects the settings of one port at a time, so start afresh.
+		// Reset the parser's per-port state.
 		p.config.Server = directive.Settings{}
 		p.blockIndexByZone = map[string]int{}
 		p.steps = map[stepKey]directive.Plugin{}
@@ -141,7 +140,7 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 		}
 	}
 
-	// The client port's settings are the result. Ports holds the settings of each port that a forward leads to.
+	// Return the settings of the port that clients query. Attach those of the ports that it reaches through forwards.
 	p.config.Server = settingsByPort[clientPort]
 	maps.DeleteFunc(settingsByPort, func(port uint16, _ directive.Settings) bool { return !forwardedTo[port] })
 	if len(settingsByPort) > 0 {
@@ -150,11 +149,11 @@ func (p *parser) parsePorts(blocks []serverBlock) error {
 	return nil
 }
 
-// resolveLocalUpstreams finds the upstreams that point to one of the Corefile's own ports, changes their address to
-// 127.0.0.1, and returns those ports.
+// resolveLocalUpstreams finds forwards to the Corefile's own ports, as in "forward . 127.0.0.1:5353". It normalizes
+// their addresses to 127.0.0.1, and returns the ports.
 //
-// from is the port being parsed. A forward to that same port would loop unless its server block has a rewrite. Without
-// a rewrite, it is therefore taken to mean a resolver on the host, and is left alone.
+// from is the port being parsed. A forward back to that port would loop, unless its server block rewrites the query.
+// Without a rewrite, such an upstream is assumed to be a resolver on the host, and is left unchanged.
 func (p *parser) resolveLocalUpstreams(byPort map[uint16][]serverBlock, from uint16) (ports []uint16) {
 	localhost := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	for _, rule := range p.config.Server.Forward {

@@ -18,11 +18,11 @@ type ProcessSettings struct {
 const MaxLameduck = 30 * time.Second
 
 var (
-	healthPlugin = plugin{name: "health", parse: httpDirectiveParser(":8080"), doc: healthAndReadyDoc}
-	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), onRepeat: repeatMerged, doc: healthAndReadyDoc}
+	healthPlugin = plugin{name: "health", parse: httpDirectiveParser(":8080"), doc: healthDoc}
+	readyPlugin  = plugin{name: "ready", parse: httpDirectiveParser(":8181"), onRepeat: repeatMerged, doc: healthDoc}
 )
 
-const healthAndReadyDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
+const healthDoc = "served by DNS pods, with `lameduck` up to 30 seconds. Agents ignore both, and `minato up` ignores " +
 	"their addresses"
 
 var prometheusPlugin = plugin{

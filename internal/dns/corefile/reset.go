@@ -7,7 +7,7 @@ import (
 
 // Reset forces the next Publish to apply its settings even if they are unchanged. It is called after a panic.
 func (a *Applier) Reset() {
-	// differs from any real configuration, which has no empty key
+	// No real configuration has a file named "", so the next Publish always sees a change.
 	a.lastSeenConfig = &model.DNSConfig{Custom: map[string]string{"": ""}}
 }
 

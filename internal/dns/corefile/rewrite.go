@@ -49,14 +49,16 @@ func (p *parser) parseRewrite(l *line) error {
 	}
 
 	if rule.Match.Kind == MatchPrefix || rule.Match.Kind == MatchSubstring {
-		// CoreDNS appends a dot to these patterns too, so they match only up to the end of a label.
+		// CoreDNS appends a dot even to prefix and substring patterns, so the prefix "web" matches "web.a" but not
+		// "webapp.a".
 		rule.Match.Text = mdns.Fqdn(rule.Match.Text)
 		if rule.Field == RewriteName {
 			rule.To = mdns.Fqdn(rule.To)
 		}
 	}
 
-	// minato always renames the reply's records back to the client's name. Note the rules for which CoreDNS does not.
+	// minato always restores the client's original name in the reply. CoreDNS does so only for an exact match or with an
+	// "answer" clause, so report the difference for all other rules.
 	isNameRewrite := func(a AnswerRewrite) bool { return !a.RewritesTarget }
 	restoresNames := rule.Match.Kind == MatchExact || rule.AnswerAuto || slices.ContainsFunc(rule.Answers, isNameRewrite)
 	if rule.Field == RewriteName && !restoresNames {
@@ -94,7 +96,8 @@ func (p *parser) parseRewriteRule(l *line, words []string, rule *Rewrite) (ok bo
 	rule.Field = fields[words[0]]
 	args := words[1:]
 	wantArgs := argCounts[words[0]]
-	// An extra argument at the front is the kind of match, such as regex. A type rule does not match names.
+	// The first argument may be the kind of match, as in "rewrite name regex FROM TO". "rewrite type" has no such
+	// argument.
 	if rule.Field != RewriteType && len(args) > wantArgs {
 		rule.Match.Kind, ok = matchKinds[strings.ToLower(args[0])]
 		if !ok && len(args) > wantArgs+1 {
@@ -165,7 +168,7 @@ func parseAnswerRewrites(l *line, words []string, rule *Rewrite) error {
 	}
 
 	for len(words) > 0 {
-		// In the short form, exactly two words follow "answer" before the end or the next clause.
+		// The short form is "answer FROM TO", without the keyword "name" or "value".
 		isShortForm := words[0] == "answer" && (len(words) == 3 || (len(words) > 3 && words[3] == "answer"))
 		if words[0] == "answer" {
 			words = words[1:]

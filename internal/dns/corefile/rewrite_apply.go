@@ -139,7 +139,7 @@ func (r Rewrite) compile() (compiled *compiledRewrite, err error) {
 
 	switch r.Field {
 	case RewriteName:
-		// The replacement needs a final dot only if it ends the name.
+		// Add the final dot, except to a prefix or substring replacement, which need not be at the end of the name.
 		if r.Match.Kind != MatchPrefix && r.Match.Kind != MatchSubstring {
 			compiled.replacement = mdns.Fqdn(compiled.replacement)
 		}
@@ -222,8 +222,9 @@ func (r *compiledRewrite) rewriteQuery(q *directive.QueryRewrite) bool {
 }
 
 // restoreReply turns the reply to a rewritten query into a reply to the client's original query. It applies the rules
-// to each record, last rule first. Records that still have the rewritten name then get the original name, because the
-// client would otherwise ignore them. CoreDNS omits that last step.
+// to each record, last rule first.
+//
+// Unlike CoreDNS, it then renames any record that still has the rewritten name. The client would ignore such a record.
 func (rules appliedRewrites) restoreReply(m *mdns.Msg, client mdns.Question) {
 	rewritten := m.Question[0].Name
 	m.Question[0] = client
@@ -255,7 +256,8 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 		h.Ttl = min(max(h.Ttl, uint32(r.TTLRange[0])), uint32(r.TTLRange[1]))
 	}
 
-	// Apply the "answer" clauses. Each changes either the record's name or its target, which may be nil.
+	// Apply the "answer" clauses. "answer name" changes the record's name. "answer value" changes its target, if it has
+	// one.
 	target := recordTarget(rr)
 	for _, a := range slices.Backward(r.answerRewrites) {
 		name := &h.Name
@@ -270,7 +272,7 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 		}
 	}
 
-	// "answer auto", which an exact match implies, undoes the rewrite of the queried name.
+	// With "answer auto", change the rewritten name back to the original. A rule with an exact match always does that.
 	if r.Field == RewriteName && (r.AnswerAuto || r.match.kind == MatchExact) {
 		r.restoreName(&h.Name)
 		if target != nil {
@@ -279,8 +281,8 @@ func (r *appliedRewrite) rewriteRecord(rr mdns.RR) {
 	}
 }
 
-// restoreName undoes the rewrite for a name in a reply. It changes the rewritten name and its subdomains or, for
-// MatchSuffix, any name with the new suffix.
+// restoreName changes a rewritten name, or a subdomain of it, back to the original. For a suffix rule, it replaces the
+// new suffix with the old one in any name.
 func (r *appliedRewrite) restoreName(name *string) {
 	before, after := r.oldName, r.newName
 	if r.match.kind == MatchSuffix {

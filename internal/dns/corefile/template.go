@@ -201,7 +201,7 @@ func answerFromTemplates(templates []*compiledTemplate, q *directive.Query) dire
 			}
 		}
 
-		// The template covers the zone and type, but no pattern matches. That is SERVFAIL without fallthrough.
+		// The query is in the template's zones, but no pattern matches. Answer SERVFAIL, unless fallthrough covers the name.
 		if !t.fallthroughZones.Contains(wire) {
 			return &directive.Reply{Rcode: mdns.RcodeServerFailure}
 		}

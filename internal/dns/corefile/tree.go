@@ -38,7 +38,7 @@ func (l *line) parseCost() (n int) {
 	for _, w := range l.words {
 		n += 1 + len(w)/16
 		if p, err := netip.ParsePrefix(w); err == nil {
-			n += 1 << (-p.Bits() & 7) // the exponent is the number of bits missing to a whole byte
+			n += 1 << (-p.Bits() & 7) // number of reverse zones, such as 16 for a /12 and 1 for a /16
 		}
 	}
 	for _, s := range l.block {
@@ -51,8 +51,8 @@ func (l *line) errorf(format string, v ...any) error {
 	return caddytree.Position{File: l.file, LineNumber: l.number}.Errorf(format, v...)
 }
 
-// checkCompiles compiles p, and returns any error with the position of l. The server would reject p with the same
-// error.
+// checkCompiles returns an error with the line number of l if p does not compile. Otherwise the server would reject p
+// later, without a line number.
 func (l *line) checkCompiles(p directive.Plugin) error {
 	if _, err := p.Compile(); err != nil {
 		return l.errorf("%v", err)

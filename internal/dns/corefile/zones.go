@@ -53,7 +53,7 @@ func parseZone(word string) ([]string, error) {
 	if network, bits, ok := strings.Cut(rest, "/"); ok {
 		bits, _, _ = strings.Cut(bits, ":") // drop the port
 		if p, err := netip.ParsePrefix(network + "/" + bits); err == nil {
-			if p.Overlaps(ipv4MappedRange) && p.Bits() > 92 { // some of its zones would have IPv4's reverse names
+			if p.Overlaps(ipv4MappedRange) && p.Bits() > 92 { // ::ffff:a.b.c.d reverses into in-addr.arpa, not ip6.arpa
 				return nil, fmt.Errorf("%s: write a range of IPv4 addresses as such", word)
 			}
 			return reverseZones(p), nil
@@ -79,11 +79,11 @@ func reverseZones(p netip.Prefix) (zones []string) {
 		bitsPerLabel = 8
 	}
 
-	// Round the prefix up to whole labels. Each value of the added bits makes one zone.
+	// Round the prefix length up to whole labels, such as from /12 to /16. Each subnet of that length is one zone.
 	labels := (p.Bits() + bitsPerLabel - 1) / bitsPerLabel
 	zoneBits := labels * bitsPerLabel
 	for i := range 1 << (zoneBits - p.Bits()) {
-		// Write i into the added bits. The shift is 4 if the zone ends in the middle of a byte, and 0 otherwise.
+		// Compute the address of the i-th subnet. An IPv6 zone may end in the middle of a byte; i is then shifted by 4 bits.
 		addrBytes := slices.Clone(p.Masked().Addr().AsSlice())
 		if zoneBits > 0 {
 			addrBytes[(zoneBits-1)/8] |= byte(i << (-zoneBits & 7))
@@ -95,7 +95,7 @@ func reverseZones(p netip.Prefix) (zones []string) {
 			continue
 		}
 
-		// Keep only the zone's labels and the two of in-addr.arpa or ip6.arpa.
+		// Cut off the labels of the host part, so that 0.0.96.10.in-addr.arpa becomes 96.10.in-addr.arpa.
 		starts := mdns.Split(name)
 		zones = append(zones, strings.TrimSuffix(name[starts[len(starts)-2-labels]:], "."))
 	}

@@ -15,8 +15,8 @@ type BlockSettings struct {
 	Empty         bool                 // the block has no directives
 }
 
-// A block that is not listed in Settings.Servers gets these defaults. It answers for all of the cluster's zones,
-// because no Corefile restricts them.
+// These defaults apply to a server block that the Corefile does not define. Such a block answers for all of the
+// cluster's zones.
 var (
 	defaultBlockSettings = BlockSettings{Empty: true}
 	defaultClusterLookup ClusterLookup

@@ -50,7 +50,7 @@ func (s Settings) Validate() error {
 type Blocks struct {
 	Settings
 	blocks                 []*Block // sorted by zone, longest first; the last block has the root zone
-	hasOnlyKubernetesSteps bool     // no Step has a directive other than kubernetes
+	hasOnlyKubernetesSteps bool     // Steps contains only kubernetes directives
 }
 
 // Compile validates the settings and builds the plugin chain of each server block.
@@ -72,7 +72,7 @@ func (s Settings) Compile() (*Blocks, error) {
 		return blocksByZone[zone]
 	}
 
-	blockFor(".") // Match relies on a block for the root zone
+	blockFor(".") // always create a block for the root zone, because Match falls back to it
 	for _, server := range s.Servers {
 		blockFor(server.Zone).settings = &server
 	}
@@ -96,8 +96,8 @@ func (s Settings) Compile() (*Blocks, error) {
 		errs = append(errs, err)
 	}
 
-	// End every chain with the built-in steps: the name of the user's machine, and then forward. A block that is not from
-	// a Corefile also needs the lookup of cluster names.
+	// Append the built-in steps to each chain. A block that the Corefile does not define first looks up cluster names.
+	// Every block then answers host.minato.internal, and finally forwards the query.
 	for _, block := range compiled.blocks {
 		if block.settings == &defaultBlockSettings {
 			block.Chain = append(block.Chain, CompiledStep{Handle: func(*Query) Action { return &defaultClusterLookup }})
@@ -113,7 +113,8 @@ func (s Settings) Compile() (*Blocks, error) {
 	return compiled, errors.Join(errs...)
 }
 
-// OnlyForwards reports whether forward is the only plugin that can handle name, a wire name outside the cluster.
+// OnlyForwards reports whether a name outside the cluster can go straight to the upstreams, because no plugin other
+// than forward could handle it. name is in wire format.
 func (c *Blocks) OnlyForwards(name []byte) bool {
 	return c.hasOnlyKubernetesSteps && !c.isHostDNSName(name)
 }

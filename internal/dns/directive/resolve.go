@@ -33,8 +33,8 @@ func (c *Blocks) resolveWithCNAMEs(
 	chain := c.Match([]byte(wire)).Chain
 	result, _ := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeA, Client: client})
 
-	// Now simulate the AAAA query. Only a plugin's reply can add anything, because a cluster lookup has already returned
-	// both families. An empty reply is ignored, because many Corefiles use one to turn IPv6 off.
+	// Simulate the AAAA query too. Use its result only if a plugin such as hosts replied, because the cluster lookup above
+	// already returns both address families. Ignore an empty reply, which many Corefiles use to turn IPv6 off.
 	v6, pluginReplied := simulateChain(chain, resolveInCluster, name, Query{Type: mdns.TypeAAAA, Client: client})
 	v6.Addrs = slices.DeleteFunc(v6.Addrs, netip.Addr.Is4)
 	if pluginReplied && (len(v6.Addrs) > 0 || v6.CNAME != "") {
@@ -44,7 +44,8 @@ func (c *Blocks) resolveWithCNAMEs(
 		result = v6
 	}
 
-	// Follow a CNAME that leaves the cluster or that a plugin has produced. The cluster lookup follows its own.
+	// Follow a CNAME that points outside the cluster, or that a plugin produced. resolveInCluster has already followed the
+	// CNAMEs between cluster names.
 	endsInCNAME := result.CNAME != "" && len(result.Addrs) == 0
 	if endsInCNAME && (result.NeedsUpstream || result.AnsweredBy != "") {
 		target := c.resolveWithCNAMEs(resolveInCluster, result.CNAME, client, cnameDepth+1)
@@ -93,7 +94,8 @@ func simulateChain(
 			if clusterResult.Exists {
 				return clusterResult, false
 			}
-			// The cluster's "no" is final, unless the name is outside its zones or falls through to the next plugin.
+			// The name was not found. Return that result, unless the name is outside the cluster's zones or fallthrough covers
+			// it.
 			if !clusterResult.NeedsUpstream && !action.Fallthrough.Contains(q.Name.Wire()) {
 				return clusterResult, false
 			}

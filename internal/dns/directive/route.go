@@ -37,8 +37,8 @@ func (b *Block) addRoute(rule forward.Rule) error {
 		return fmt.Errorf("forward %s: except: %w", rule.Zone, err)
 	}
 
-	// If the block rewrites names, a query that comes back to this server may match another block, so it is not a loop.
-	// That does not hold for the block of the root zone ("\x00" in wire format), which covers all names.
+	// Allow forwarding to this server itself if the block rewrites names, because the new name may match a different
+	// block. The block for the root zone ("\x00") matches all names, so there it could still loop.
 	rule.AllowLoop = b.zone != "\x00" && b.settings.RewritesNames
 	b.routes = append(b.routes, &Route{Rule: rule, zone: zone, except: except})
 	return nil
@@ -60,8 +60,8 @@ func (c *Blocks) Routes() iter.Seq[*Route] {
 // MatchRoute returns the route for a wire name, or nil if there is none.
 func (c *Blocks) MatchRoute(name []byte) *Route { return c.Match(name).matchRoute(name) }
 
-// matchRoute returns the block's first route that covers a wire name, or nil if there is none. As in CoreDNS, the
-// except option never excludes the route's zone itself.
+// matchRoute returns the block's first forward rule that covers name, or nil. As in CoreDNS, a query for exactly the
+// rule's zone always matches, even if the except option covers it.
 func (b *Block) matchRoute(name []byte) *Route {
 	for _, r := range b.routes {
 		if string(name) == r.zone || (isInZone(name, r.zone) && !r.except.Contains(name)) {

@@ -26,9 +26,9 @@ type Answer struct {
 	receivedAt     time.Time
 	cacheTTL       time.Duration // how long the answer may be cached
 	keepTTL        bool          // the TTLs do not count down
-	hasQueriedType bool          // the answer has records of the queried type
-	isStale        bool          // the answer has expired
-	staleTTL       uint32        // TTL of all records in a stale answer
+	hasQueriedType bool
+	isStale        bool   // the answer has expired
+	staleTTL       uint32 // TTL of all records in a stale answer
 }
 
 // newFailureAnswer returns the SERVFAIL answer that is used when no upstream responds.
@@ -99,7 +99,7 @@ func isConclusiveRcode(rcode int) bool {
 	return rcode == mdns.RcodeSuccess || rcode == mdns.RcodeNameError
 }
 
-// withMoreRecords returns whichever answer has more answer records, or later if they are equal. earlier may be nil.
+// withMoreRecords returns the answer that has more answer records. On a tie, or if earlier is nil, it returns later.
 func withMoreRecords(earlier, later *Answer) *Answer {
 	if earlier != nil && earlier.Answers > later.Answers {
 		return earlier

@@ -65,7 +65,8 @@ func (i *cacheItem) staleAnswer(now time.Time) *Answer {
 		stale.isStale = true
 		stale.staleTTL = uint32(cfg.ServeStale.TTL / time.Second)
 		if cfg.KeepTTL && cfg.ServeStale.TTL == 0 {
-			stale.staleTTL = uint32(stale.cacheTTL / time.Second) // keepttl applies to stale answers too
+			// with the keepttl option, a stale answer keeps its original TTL
+			stale.staleTTL = uint32(stale.cacheTTL / time.Second)
 		}
 		i.staleCopy = &stale
 	}
@@ -88,8 +89,8 @@ func (c *cache) get(key cacheKey, now time.Time) (answer *Answer, refresh bool) 
 
 	remaining := item.remainingTTL(now)
 	if remaining <= 0 {
-		// The answer has expired. In verify mode the upstreams are asked first, unless a refresh has just failed. Otherwise
-		// the answer is served stale, if it is not too old.
+		// The answer has expired. With "serve_stale ... verify", report a miss so that the upstreams are asked first, unless
+		// they have failed recently. In all other cases, serve the stale answer if it is not too old.
 		recheckDue := !now.Before(item.nextRefreshAt)
 		if cfg.ServeStale.Verify && recheckDue {
 			return nil, false
@@ -141,7 +142,8 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 		failed := !answer.isConclusive() || answer.Truncated
 		losesRecords := serveStale.PreferPositive && old.answer.hasQueriedType && !answer.hasQueriedType
 
-		// Keep the old answer if the new one is worse. If the old one has expired, pause before the next refresh.
+		// Keep the old answer if the lookup failed, or if PreferPositive forbids replacing it with a negative one. If the old
+		// answer has expired, also delay the next refresh.
 		if stale := old.staleAnswer(now); stale != nil && (failed || losesRecords) {
 			if oldIsFresh {
 				return old.answer
@@ -150,11 +152,11 @@ func (c *cache) put(key cacheKey, answer *Answer, now time.Time) *Answer {
 			return stale
 		}
 
-		if oldIsFresh { // the new answer is as popular as the one that it replaces
+		if oldIsFresh { // carry over the hit count, which decides about prefetching
 			item.hits = old.hits
 			item.lastHitAt = old.lastHitAt
 		}
-		// A successful lookup invalidates the old answer, even if the new one cannot be cached.
+		// Remove the old answer, unless the lookup failed and its result cannot be cached.
 		if answer.cacheTTL > 0 || !failed {
 			c.removeLocked(elem)
 		}

@@ -96,14 +96,14 @@ func (c *CacheConfig) ApplyTTLs(msg *dns.Msg) time.Duration {
 	case msg.Rcode == dns.RcodeServerFailure || msg.Rcode == dns.RcodeNotImplemented:
 		limits = TTLLimits{Min: c.FailureTTL, Max: c.FailureTTL, DisabledZones: c.Denial.DisabledZones}
 	case success && hasQueriedType(msg):
-		// A positive answer uses the values above.
+		// A positive answer keeps the defaults: it is cacheable, within the limits of c.Success.
 	case success && hasSOA, msg.Rcode == dns.RcodeNameError && empty: // NODATA or NXDOMAIN
 		limits = c.Denial
 		cacheable = hasSOA // RFC 2308, 5
 	case success && empty && hasType(msg.Ns, dns.TypeNS): // a delegation
 		ttl = fallbackTTL
 	case success: // neither records of the queried type nor an SOA
-		cacheable = empty // dangling CNAMEs are not cached
+		cacheable = empty // do not cache a CNAME whose target has no records in the answer
 	default: // another error, or NXDOMAIN with answer records
 		ttl = fallbackTTL
 		cacheable = false
@@ -141,7 +141,7 @@ func hasType(records []dns.RR, rrtype uint16) bool {
 func hasQueriedType(msg *dns.Msg) bool {
 	name := msg.Question[0].Name
 	qtype := msg.Question[0].Qtype
-	// Each iteration looks at the records of one name, and then follows its CNAME. The limit ends CNAME loops.
+	// Follow the CNAME chain one name at a time. The number of steps is limited, because CNAMEs may form a loop.
 	for range min(len(msg.Answer), maxCNAMEChain) {
 		target := ""
 		for _, rr := range msg.Answer {

@@ -60,8 +60,8 @@ func (p *connPool) query(ctx context.Context, q request, timeout time.Duration) 
 			return reply, nil
 		}
 
-		// The upstream may have closed an idle connection, so an error on a reused one is worth another try. A timeout or a
-		// canceled query is not.
+		// Retry if a reused connection failed, because the upstream may have closed it while it was idle. Do not retry after
+		// a timeout or cancellation.
 		conn.Close()
 		if !reused || ctx.Err() != nil || (hasTimeout && isTimeout(err)) {
 			return nil, err
@@ -69,8 +69,8 @@ func (p *connPool) query(ctx context.Context, q request, timeout time.Duration) 
 	}
 }
 
-// openConn opens a new connection and completes the TLS handshake, if any. With hasTimeout it gives up after
-// attemptTimeout, to leave time for another attempt.
+// openConn opens a new connection and completes the TLS handshake, if any. If hasTimeout is set, it gives up after
+// attemptTimeout, so that the caller has time to retry.
 func (p *connPool) openConn(ctx context.Context, hasTimeout bool) (*pooledConn, error) {
 	if hasTimeout {
 		var cancel context.CancelFunc

@@ -40,7 +40,7 @@ type request struct {
 	overTCP     bool // the client used TCP
 	useEDNS     bool // send an OPT record
 	clientSetAD bool // the client set the AD bit
-	isRetry     bool // an earlier attempt got no answer, so idle connections may be dead
+	isRetry     bool // an earlier attempt got no answer, so do not reuse an idle connection
 	noRecursion bool
 }
 
@@ -63,9 +63,9 @@ func (q request) buildMessage() *dns.Msg {
 	return msg
 }
 
-// query sends a request to the upstream and returns its reply. The first attempt follows the client in its use of TCP
-// and EDNS. A retry starts without them, in case the upstream drops such queries. A non-zero timeout limits each wait
-// for a reply.
+// query sends a request to the upstream and returns its reply. The first attempt uses TCP and EDNS if the client did. A
+// retry starts with plain UDP, in case the upstream drops TCP or EDNS queries. A non-zero timeout limits each wait for
+// a reply.
 func (u *upstream) query(ctx context.Context, q request, timeout time.Duration) (*dns.Msg, error) {
 	if q.isRetry {
 		q.useEDNS = false
@@ -77,7 +77,7 @@ func (u *upstream) query(ctx context.Context, q request, timeout time.Duration) 
 		if err == nil || u.tcpOnly || isTimeout(err) {
 			return reply, err
 		}
-		// The upstream may serve only UDP.
+		// TCP failed, so fall back to UDP, which may be all that the upstream supports.
 	}
 	return q.sendWithEDNSFallback(ctx, u.queryUDPThenTCP, timeout)
 }
@@ -105,7 +105,7 @@ func (u *upstream) queryUDPThenTCP(ctx context.Context, q request, timeout time.
 		return reply, err
 	}
 
-	// A TCP client cannot use a truncated answer, so its first attempt may wait longer for the full one.
+	// A truncated answer is useless to a TCP client, so wait longer for the full answer, except on a retry.
 	tcpTimeout := truncationRetryTimeout
 	if q.overTCP && !q.isRetry {
 		tcpTimeout = raceTimeout - truncationRetryTimeout
@@ -225,7 +225,8 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 			return nil, err
 		}
 
-		// Unpack fills in as much as it can. So check whether this is the right reply before looking at the error.
+		// Unpack fills in the header even for a malformed message. Check first that the reply is for this query, so that an
+		// unrelated malformed packet is ignored.
 		reply := new(dns.Msg)
 		err = reply.Unpack(wire)
 		switch {
@@ -237,7 +238,7 @@ func (q request) exchange(ctx context.Context, conn net.Conn, timeout time.Durat
 			return &dns.Msg{MsgHdr: reply.MsgHdr, Question: reply.Question}, nil
 		case err != nil:
 			return nil, fmt.Errorf("%w: %w", errMalformed, err)
-		case len(reply.Answer) < int(header.Ancount) && !reply.Truncated: // records are missing, which Unpack accepts
+		case len(reply.Answer) < int(header.Ancount) && !reply.Truncated: // Unpack does not report missing records
 			return nil, fmt.Errorf("%w: %d of %d answer records", errMalformed, len(reply.Answer), header.Ancount)
 		default:
 			return reply, nil

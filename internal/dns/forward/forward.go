@@ -72,7 +72,7 @@ type Forwarder struct {
 	cfg               Config
 	dial              func(ctx context.Context, network string, from netip.Addr, to netip.AddrPort) (net.Conn, error)
 	cache             cache
-	runningLoopProbes sync.Map // wire name of a running loop probe -> *atomic.Bool, set when the probe arrives here
+	runningLoopProbes sync.Map // maps each probe's query name to an *atomic.Bool that DetectLoop sets
 	metrics           *metrics
 
 	ctx       context.Context // parent context of all lookups and pools
@@ -94,7 +94,7 @@ type lookupKey struct {
 
 // lookup is an upstream query in flight. Forwarder.mu guards its fields.
 type lookup struct {
-	staleAnswer *Answer // set once ServeStale.VerifyTimeout has passed; new clients then get it immediately
+	staleAnswer *Answer // served to new clients once the lookup exceeds ServeStale.VerifyTimeout
 	waiters     []waiter
 }
 
@@ -171,7 +171,8 @@ func (p *Pool) joinLookup(q Query, client Client, deliver func(*Answer)) *Answer
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	// If the lookup is already taking too long, a new client gets its stale answer right away.
+	// If a lookup for this query is running and has exceeded ServeStale.VerifyTimeout, answer from the expired cache
+	// entry.
 	running := f.lookups[lookupKey{cacheKey: p.keyFor(q), overTCP: client.TCP}]
 	if running != nil && running.staleAnswer != nil {
 		f.metrics.servedStale.Inc()
@@ -252,7 +253,7 @@ func (f *Forwarder) runLookup(l *lookup, p *Pool, q request) {
 	switch {
 	case answer == nil:
 		answer = newFailureAnswer(q.Query, p.cacheConfig)
-	case answer.Truncated && answer.Answers == 0 && q.overTCP: // a TCP client would mistake this for NODATA
+	case answer.Truncated && answer.Answers == 0 && q.overTCP: // a TCP client would read this as "no records"
 		answer = &Answer{Rcode: dns.RcodeServerFailure}
 	}
 	answer = f.cache.put(key, answer, time.Now()) // may return the older cached answer, if this one is worse

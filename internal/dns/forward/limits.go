@@ -13,8 +13,8 @@ const (
 	defaultMaxLookups = 1000   // distinct queries in flight, unless Rule.MaxConcurrent is set
 	maxWaiters        = 10_000 // client queries that are waiting for a lookup
 
-	// Any client may fill a limit up to congestedPercent. The remainder is reserved for clients that use less than
-	// clientSharePercent of the limit.
+	// To keep one client from starving the others, a fair share applies once a limit is congestedPercent full. A client is
+	// then rejected if its own queries take up clientSharePercent of the limit or more.
 	congestedPercent   = 70
 	clientSharePercent = 5
 )
@@ -36,7 +36,7 @@ func (u *poolUsage) addWaiters(client netip.Addr, n int) {
 
 func (p *Pool) maxLookups() int { return cmp.Or(p.rule.MaxConcurrent, defaultMaxLookups) }
 
-// maxSockets returns the limit on open sockets: one for each lookup, and the same number again for second attempts.
+// maxSockets returns the limit on open sockets. It allows two per lookup, so that each can query a second upstream.
 func (p *Pool) maxSockets() int64 { return 2 * int64(p.maxLookups()) }
 
 // checkLimitsLocked returns the answer with which a client's query is rejected, or nil if the query is within all
@@ -58,8 +58,8 @@ func (p *Pool) checkLimitsLocked(client netip.Addr, needsLookup bool) *Answer {
 	return nil
 }
 
-// exceedsFairShare reports whether a limit is nearly used up and the client already holds a large part of it. Loopback
-// clients are exempt, because their queries are made on behalf of all clients.
+// exceedsFairShare reports whether a limit is nearly reached and this client already uses a large part of it. Loopback
+// clients are exempt, because they relay the queries of many other clients.
 func (p *Pool) exceedsFairShare(client netip.Addr, used, limit int) bool {
 	if 100*used < congestedPercent*limit || client.IsLoopback() {
 		return false
@@ -82,8 +82,8 @@ func (p *Pool) rejectQuery(rcode int, limit string) *Answer {
 	return &Answer{Rcode: rcode, ExceededLimit: limit + " in the forward for " + p.rule.String()}
 }
 
-// tryAcquireLookup reserves room in p for a lookup that an earlier Rule passes on. It returns false if p is at its
-// limit.
+// tryAcquireLookup counts a lookup against the concurrency limit of p, and returns false if that limit is reached. It
+// is used when the "next" option of another forward rule passes a query to p.
 func (f *Forwarder) tryAcquireLookup(p *Pool) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,20 +10,20 @@ import (
 )
 
 const (
-	// firstRoundTimeout is how long the first round of a race waits for its last upstream. It is short, because a missing
-	// reply usually means a lost packet.
+	// firstRoundTimeout is how long a lookup waits after it has queried every upstream once, before it retries. It is
+	// short, because a missing reply usually means a lost packet.
 	firstRoundTimeout = time.Second
 
-	// attemptTimeout is how long later rounds wait for each upstream. An upstream that takes longer counts as failed.
+	// attemptTimeout is how long a lookup waits for each upstream when it retries. A slower upstream counts as failed.
 	attemptTimeout = 2 * time.Second
 
-	// maxRounds is how often a race goes through the list of upstreams.
+	// maxRounds is how many times a lookup with the Fastest policy goes through the list of upstreams.
 	maxRounds = 3
 
-	// raceTimeout limits a whole race. Clients give up after 5 seconds.
+	// raceTimeout limits a whole lookup with the Fastest policy. It is below the 5 seconds after which clients give up.
 	raceTimeout = 4 * time.Second
 
-	// In the first round, a race waits for an upstream between these two bounds before it also queries the next one.
+	// These two constants bound how long a lookup first waits for an upstream, before it queries the next one in parallel.
 	minHedgeDelay = 50 * time.Millisecond
 	maxHedgeDelay = 500 * time.Millisecond
 )
@@ -35,8 +35,8 @@ type race struct {
 	attempts         []*attempt // still running, oldest first
 	results          chan attemptResult
 	wg               sync.WaitGroup
-	skippedUpstreams []*upstream // upstreams that gave an unusable answer; they are not queried again
-	fallbackAnswer   *Answer     // the best of the unusable answers
+	skippedUpstreams []*upstream // replied with an error or a truncated answer; not queried again
+	fallbackAnswer   *Answer     // the best of their answers, used if no better one arrives
 }
 
 // attempt is a single query to one upstream, on its own socket.
@@ -51,8 +51,8 @@ type attemptResult struct {
 	err     error
 }
 
-// resolveAcrossRules queries the pool's upstreams. If their answer triggers the Rule's next or next_on_nodata option, it
-// continues with the next Rule that applies to the name. It returns nil if there is no answer.
+// resolveAcrossRules queries the pool's upstreams. If their answer triggers the Rule's next or next_on_nodata option,
+// it continues with the next Rule that applies to the name. It returns nil if there is no answer.
 func (p *Pool) resolveAcrossRules(ctx context.Context, q request) *Answer {
 	var answer *Answer
 	if p.rule.Policy == Fastest {
@@ -110,7 +110,6 @@ func (p *Pool) raceUpstreams(ctx context.Context, q request) *Answer {
 		}
 	}
 
-	// Wait for the attempts that are still running.
 	for len(r.attempts) > 0 && ctx.Err() == nil {
 		if answer := r.awaitAnswer(ctx, raceTimeout); answer != nil {
 			return answer
@@ -168,7 +167,7 @@ func (r *race) handleResult(result attemptResult) *Answer {
 
 // recordLosers records a lost race for each upstream that was queried before the winner and has not answered.
 func (r *race) recordLosers(winner *attempt) {
-	winnerIndex := max(slices.Index(r.attempts, winner), 0) // startAttempt may have dropped the winner from the list
+	winnerIndex := max(slices.Index(r.attempts, winner), 0) // 0 if startAttempt has evicted the winner
 	for _, earlier := range r.attempts[:winnerIndex] {
 		if earlier.upstream != winner.upstream {
 			earlier.upstream.recordLostRace(time.Now())
@@ -195,7 +194,7 @@ func (r *race) startAttempt(ctx context.Context, u *upstream) {
 		answer, err := r.pool.tryUpstream(ctx, u, req)
 		r.pool.openSockets.Add(-1)
 		if err != nil && ctx.Err() != nil {
-			return // reporting a canceled attempt would cut short the wait for the attempt that replaced it
+			return // do not report a canceled attempt, or the race would stop waiting for its replacement
 		}
 
 		select {
@@ -214,12 +213,12 @@ func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer
 		p.scheduleLoopProbe(u)
 	}
 
-	var timeout time.Duration // none in a race, which listens to all upstreams until it ends
+	var timeout time.Duration // 0 for Fastest, which accepts late replies until the lookup ends
 	if p.rule.Policy != Fastest {
 		timeout = cmp.Or(p.rule.Retries.Timeout, attemptTimeout)
 	}
 
-	// The timer records a failure while the query is still waiting. If it has fired, do not record a second one.
+	// Mark the upstream as failed after attemptTimeout, even if the query below keeps waiting for its reply.
 	start := time.Now()
 	failureTimer := time.AfterFunc(attemptTimeout, func() { p.recordOutcome(u, errNoAnswer) })
 	reply, err := u.query(ctx, q, timeout)
@@ -227,8 +226,8 @@ func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer
 	now := time.Now()
 	elapsed := now.Sub(start)
 
-	// The query was canceled because another upstream was faster, or because the lookup has timed out. That counts as a
-	// failure only if the timer has fired.
+	// The query was canceled because another upstream was faster, or because the lookup timed out. Count a failure only if
+	// it had already waited for attemptTimeout.
 	if ctx.Err() != nil {
 		u.recordUnanswered(elapsed, now)
 		if failureRecorded {
@@ -248,7 +247,7 @@ func (p *Pool) tryUpstream(ctx context.Context, u *upstream, q request) (*Answer
 		u.recordUnanswered(elapsed, now)
 	}
 	p.forwarder.metrics.recordAttempt(u, answer, elapsed)
-	if err == nil || !failureRecorded { // a late answer clears the failure again
+	if err == nil || !failureRecorded { // do not count a failure twice, but let a late answer clear it
 		p.recordOutcome(u, err)
 	}
 	return answer, err

@@ -41,7 +41,7 @@ func (f *Forwarder) probeForLoop(ctx context.Context, u *upstream, zone string) 
 		f.cfg.Log.Warn("dns: an upstream sends questions back to this server, so it is not used until that ends",
 			"upstream", u.addr)
 		u.loopsBack.Store(true)
-	case !loopedBack.Load() && wasLooping && err == nil: // without a reply, the probe proves nothing
+	case !loopedBack.Load() && wasLooping && err == nil: // the upstream answered the probe itself
 		f.cfg.Log.Info("dns: an upstream no longer sends questions back, so it is used again", "upstream", u.addr)
 		u.loopsBack.Store(false)
 	}

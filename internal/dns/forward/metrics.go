@@ -30,7 +30,7 @@ type metrics struct {
 // cacheMetricTypes lists the values of the "type" label in cache metrics.
 var cacheMetricTypes = [2]string{"success", "denial"}
 
-// metricTypeIndex returns the answer's index in cacheMetricTypes: "success" if it has answer records, and "denial" otherwise.
+// metricTypeIndex returns the index in cacheMetricTypes: "success" if there are answer records, and "denial" otherwise.
 func (a *Answer) metricTypeIndex() int {
 	if a.Answers > 0 {
 		return 0

@@ -30,7 +30,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 	}
 
 	retries := &p.rule.Retries
-	attemptsLeft := cmp.Or(retries.MaxAttempts, 2*len(upstreams)) // a negative value never reaches 0
+	attemptsLeft := cmp.Or(retries.MaxAttempts, 2*len(upstreams)) // negative means no limit
 	deadline := time.Now().Add(retryTimeout)
 	var answersReceived, unhealthyCount int
 	var truncated *Answer // the best answer that the client cannot accept
@@ -61,7 +61,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 			p.startHealthChecks(u)
 			attemptsLeft--
 			if unhealthyCount == len(upstreams) {
-				break // the random pick has failed too
+				break // all upstreams are unhealthy, and the one tried at random has failed too
 			}
 			continue
 		}
@@ -73,7 +73,7 @@ func (p *Pool) queryInOrder(ctx context.Context, q request) *Answer {
 			continue
 		}
 
-		// Try the next upstream if the failover option lists this response code. Stop after as many answers as upstreams.
+		// Try the next upstream if the failover option lists this response code, but only up to one answer per upstream.
 		answersReceived++
 		if answersReceived == len(upstreams) || !slices.Contains(retries.FailoverRcodes, answer.Rcode) {
 			return answer
@@ -115,7 +115,7 @@ func (p *Pool) startHealthChecks(u *upstream) {
 		return
 	}
 
-	// As in CoreDNS, a health check is an NS query. Marking it as a retry gives it a new connection.
+	// As in CoreDNS, a health check is an NS query. isRetry makes it open a new connection instead of reusing an idle one.
 	name := make([]byte, 256)
 	nameLen, _ := dns.PackDomainName(dns.Fqdn(retries.HealthCheckDomain), name, 0, nil, false)
 	check := request{
@@ -124,7 +124,7 @@ func (p *Pool) startHealthChecks(u *upstream) {
 		isRetry:     true,
 	}
 
-	// Adding to poolsWG is safe here, because Forwarder.Close waits for it only after the calling lookup has ended.
+	// This cannot race with poolsWG.Wait: the caller is a running lookup, and Forwarder.Close waits for all lookups first.
 	p.forwarder.poolsWG.Go(func() {
 		defer u.healthCheckRunning.Store(false)
 		p.checkUntilHealthy(u, check)

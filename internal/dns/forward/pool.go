@@ -55,7 +55,7 @@ func (f *Forwarder) NewPool(rule Rule) *Pool {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.closed { // otherwise Forwarder.Close may already be waiting for poolsWG
+	if !f.closed { // starting a goroutine after Close would race with poolsWG.Wait
 		f.poolsWG.Go(func() { p.watchUpstreams(p.ctx) })
 	}
 	return p
@@ -100,7 +100,7 @@ func (p *Pool) reloadUpstreams() {
 func (p *Pool) readUpstreamAddrs() (addrs []netip.AddrPort, changed bool) {
 	firstLoad := p.resolvConfData == nil
 	if p.rule.ResolvConf == "" {
-		p.resolvConfData = []byte{} // not nil, so the next call is no longer the first load
+		p.resolvConfData = []byte{} // mark the first load as done
 		return p.rule.Upstreams, firstLoad
 	}
 
@@ -112,7 +112,7 @@ func (p *Pool) readUpstreamAddrs() (addrs []netip.AddrPort, changed bool) {
 	if !firstLoad && (p.resolvConfFailed || bytes.Equal(data, p.resolvConfData)) {
 		return nil, false
 	}
-	p.resolvConfData = append([]byte{}, data...) // never nil, because nil marks the first load
+	p.resolvConfData = append([]byte{}, data...) // non-nil even for an empty file, to mark the first load as done
 
 	addrs = slices.Clone(p.rule.Upstreams)
 	addrs = slices.Insert(addrs, p.rule.ResolvConfIndex, ParseNameservers(data)...)

@@ -62,8 +62,8 @@ func (r *Rule) effectiveZone() string {
 	return zone
 }
 
-// appliesTo reports whether the rule covers a fully qualified name. As in CoreDNS, Except never excludes the rule's
-// zone itself.
+// appliesTo reports whether the rule covers a fully qualified name. As in CoreDNS, a name equal to r.Zone always
+// matches, even if r.Except covers it.
 func (r *Rule) appliesTo(name string) bool {
 	zone := dns.Fqdn(r.Zone)
 	if strings.EqualFold(zone, name) {

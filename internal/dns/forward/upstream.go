@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	maxConsecutiveFailures = 2                // failures or lost races after which an upstream counts as down
-	downTimeout            = 10 * time.Second // how long an upstream then counts as down
+	maxConsecutiveFailures = 2                // an upstream counts as down after this many failed or overtaken queries
+	downTimeout            = 10 * time.Second // how long an upstream counts as down
 	rttHalfLife            = 10 * time.Second // how fast the RTT estimate of an unused upstream decays
 )
 
@@ -24,10 +24,10 @@ type upstream struct {
 	tcpOnly   bool
 	preferUDP bool
 
-	everQueried         atomic.Bool  // set by the first query, which also schedules a loop probe
-	loopsBack           atomic.Bool  // the upstream forwards queries back to this server
-	consecutiveFailures atomic.Int32 // consecutive failed queries
-	lostRaces           atomic.Int32 // consecutive races that an upstream queried later has won
+	everQueried         atomic.Bool // the first query triggers a check for a forwarding loop
+	loopsBack           atomic.Bool // the upstream forwards queries back to this server
+	consecutiveFailures atomic.Int32
+	lostRaces           atomic.Int32 // consecutive queries that another upstream, asked later, answered first
 	downUntil           atomic.Int64 // other upstreams are preferred until this time, in Unix nanoseconds
 
 	healthCheckRunning atomic.Bool

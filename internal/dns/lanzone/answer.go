@@ -70,7 +70,8 @@ func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) 
 			return nil, false
 		}
 
-		// Let the wildcard cover one more label. The key has its labels reversed, so the name's first label is at its end.
+		// Try the next shorter wildcard, such as *.example.lan after *.b.example.lan. key holds the labels in reverse order,
+		// so it loses the label at its end.
 		labelLen := 1 + int(wire[0])
 		wire = wire[labelLen:]
 		key = key[:len(key)-labelLen]
@@ -78,11 +79,12 @@ func (z *Zone) lookupAddrs(wire, name string) (addrs []netip.Addr, exists bool) 
 	}
 }
 
-// addrsOf returns the addresses for name from the first object in the owning namespace that has any. For a route, these
-// are the addresses of all its Gateways. exists is true if a claim covers the name, even without addresses.
+// addrsOf returns the addresses of a name. They come from the first Service, Ingress, Gateway or route that claims the
+// name, is in the namespace that owns it, and has addresses. A route has the addresses of all its Gateways. exists is
+// true if the name is claimed, even without addresses.
 func (z *Zone) addrsOf(entry *nameEntry, name string, wildcardLabels int) (addrs []netip.Addr, exists bool) {
 	for i, c := range entry.claims {
-		// The claims of one object are adjacent. Stop at the next object once there are addresses.
+		// Use the addresses of only one object. An object may have several claims, which are next to each other in the list.
 		if len(addrs) > 0 && c.object != entry.claims[i-1].object {
 			break
 		}
@@ -99,7 +101,7 @@ func (z *Zone) addrsOf(entry *nameEntry, name string, wildcardLabels int) (addrs
 // hasNamesBelow reports whether the zone has names below the given key. Such a name must not get NXDOMAIN, because
 // resolvers would conclude that nothing below it exists (RFC 8020).
 func (z *Zone) hasNamesBelow(key string) bool {
-	// The keys of all names below key start with it and sort directly after it, so only the next key matters.
+	// Keys have their labels reversed, so subdomains sort directly after their parent. Checking the next key is enough.
 	for next := range z.names.From(key + "\x00") {
 		return strings.HasPrefix(next, key)
 	}

@@ -68,7 +68,8 @@ func gatewayClaims(gateway *model.Gateway) (claims []claim) {
 
 	addListeners := func(object model.ObjectMeta, listeners []*model.Listener) {
 		for _, listener := range listeners {
-			// A listener without a certificate counts too, because ACME needs the name to resolve first.
+			// Skip invalid listeners, unless they lack a certificate. An ACME issuer can provide one only after the name
+			// resolves.
 			if !listener.Valid && !listener.MissingCertificate {
 				continue
 			}
@@ -114,9 +115,10 @@ func routeClaims(route *model.Route) (claims []claim) {
 	return claims
 }
 
-// coversName reports whether the claim applies to name, whose first wildcardLabels labels matched a wildcard. An
-// Ingress wildcard covers only one label. A route's wildcard may be wider than its listener allows, so the listener's
-// hostname is checked too.
+// coversName reports whether the claim applies to name. wildcardLabels is how many labels of name the "*" stands for.
+//
+// In an Ingress, "*" matches only one label. In the Gateway API it matches several, but the name must also match the
+// hostname of the Gateway's listener.
 func (c claim) coversName(s *model.Snapshot, name string, wildcardLabels int) bool {
 	gateway := s.GatewayAPI.Gateway(c.gateway)
 	if gateway == nil { // the claim is from a Service or an Ingress

@@ -21,12 +21,12 @@ import (
 // Zone holds the names of the zone at one revision. It is immutable. Create it with New, and update it with Next.
 type Zone struct {
 	name     string // without the final dot
-	apexKey  string // name, as reverseLabels returns it
+	apexKey  string // the zone's name with its labels reversed; see reverseLabels
 	snapshot *model.Snapshot
 	names    model.OrderedMap[string, *nameEntry] // keyed by reverseLabels
 
-	// contestedOwners holds the owning namespace of each name that several namespaces claim. The next process must inherit
-	// it: the API does not record which object claimed a name first.
+	// contestedOwners maps each name that several namespaces claim to the namespace that owns it. It is passed on to the
+	// next process, because the Kubernetes API does not record which object claimed a name first.
 	contestedOwners model.OrderedMap[string, string]
 	// inheritedOwners holds the contestedOwners of the previous process. It is used only for the first snapshot.
 	inheritedOwners map[string]string
@@ -78,7 +78,8 @@ func (z *Zone) ContestedOwnersChanged(older *Zone) (differs bool) {
 func (z *Zone) Next(snapshot *model.Snapshot) *Zone {
 	claimsByName := map[string][]claim{} // the new claims of each affected name
 
-	// replaceClaims records the change of one object. A name that is seen for the first time starts with its old claims.
+	// replaceClaims replaces one object's old claims with its new ones. It copies a name's existing claims into
+	// claimsByName before the first change.
 	replaceClaims := func(removed, added []claim) {
 		if slices.Equal(removed, added) {
 			return
@@ -133,8 +134,8 @@ func (z *Zone) keyInZone(name string) (key string, ok bool) {
 	return key, strings.HasPrefix(key, z.apexKey)
 }
 
-// entryFor returns the entry of a name. For an unknown name, it returns an entry that has no claims and the inherited
-// owner, if any.
+// entryFor returns the entry of a name. For an unknown name, the entry has no claims, and its owner is the namespace
+// that owned the name in the previous process, if any.
 func (z *Zone) entryFor(name string) nameEntry {
 	key, _ := z.keyInZone(name)
 	if e, ok := z.names.Get(key); ok {
@@ -145,8 +146,8 @@ func (z *Zone) entryFor(name string) nameEntry {
 
 // setClaims replaces the claims to a name, and decides which namespace owns it.
 //
-// A namespace keeps a name for as long as it claims it. If age alone decided, anybody could take over a name by adding
-// it to an older object. Only a Service always wins, because its DNS name contains its namespace.
+// The current owner keeps the name for as long as it claims it. If the oldest object won instead, anybody could steal a
+// name by adding it to an old Ingress. The exception is a Service, which always wins its own SERVICE.NAMESPACE name.
 func (z *Zone) setClaims(name string, claims []claim) {
 	key, ok := z.keyInZone(name)
 	if !ok {

@@ -133,7 +133,6 @@ func (j *journal) close() {
 	}
 }
 
-// ignoreNotExist returns err, or nil if err means that a file does not exist.
 func ignoreNotExist(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

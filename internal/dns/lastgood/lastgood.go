@@ -60,7 +60,7 @@ type Store struct {
 	lastLoggedError string
 }
 
-// savedState is the state that is saved in the file.
+// savedState is the DNS table and the Corefile, as they are saved in the file.
 type savedState struct {
 	table  *dns.State
 	config *model.DNSConfig
@@ -102,7 +102,7 @@ func (s *Store) Run(ctx context.Context) error {
 		case <-s.changed:
 		}
 
-		// Wait to collect more changes, and for the pause after the last write to end.
+		// Delay the write, to batch further changes and to keep a minimum interval between writes.
 		delay := max(s.cfg.WriteDelay, time.Until(nextWriteAt))
 		if err := wake.Sleep(ctx, delay); err != nil {
 			continue // ctx is done, so the select above does the final write
@@ -126,11 +126,11 @@ func (s *Store) writeChanges() bool {
 
 	frame := current.encodeChangesSince(s.lastWritten)
 	if len(frame) == 0 {
-		s.lastWritten = current // avoids repeating the same comparison next time
+		s.lastWritten = current // so that the next call need not compare these states again
 		return false
 	}
 
-	// If the changes cannot be appended, start over with the full state. An empty s.written selects a rewrite below.
+	// If the changes cannot be appended, rewrite the file with the full state. Clearing s.lastWritten causes that below.
 	if s.lastWritten.table != nil && !s.journal.canAppend(frame) {
 		s.lastWritten = savedState{}
 		frame = current.encodeChangesSince(s.lastWritten)
@@ -157,7 +157,7 @@ func (s *Store) writeChanges() bool {
 
 // encodeChangesSince returns a frame with the changes from old to c, or nil if there are none.
 func (c savedState) encodeChangesSince(old savedState) []byte {
-	// Leave room for the header, which is filled in last. The configuration follows the table only if it is new.
+	// A frame is a header, the table's changes, and the Corefile if it has changed. The header is filled in last.
 	frame := c.table.AppendChanges(make([]byte, frameHeaderLen), old.table)
 	tableLen := len(frame) - frameHeaderLen
 
@@ -177,8 +177,8 @@ func (c savedState) encodeChangesSince(old savedState) []byte {
 	return frame
 }
 
-// Restore loads the file into the table and the Corefile, which must still be empty. It reports whether a table was
-// restored. A missing file is normal; an unusable file is logged and ignored.
+// Restore loads the saved DNS records and the saved Corefile. Call it before either is set. It reports whether the
+// records were restored. A missing file is normal; an unusable file is logged and ignored.
 func (s *Store) Restore() bool {
 	info, err := os.Stat(s.cfg.File)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -237,7 +237,7 @@ func (s *Store) readFile() (tables [][]byte, config *model.DNSConfig, damagedByt
 		return nil, nil, 0, err
 	}
 
-	// Subtract each intact frame from the size, so that the damaged rest remains. A frame may lack either part.
+	// damagedBytes starts as the size of all frames, and each intact frame is subtracted from it.
 	damagedBytes = len(data) - len(magic)
 	var lastConfig []byte
 	for table, config := range readFrames(data) {

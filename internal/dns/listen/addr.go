@@ -35,7 +35,7 @@ func addAddrs(ns netns.NS, addrs []netip.Addr) (added []netip.Addr, err error) {
 			if err != nil && !errors.Is(err, unix.EEXIST) {
 				return fmt.Errorf("add the DNS address %s to lo: %w", addr, err)
 			}
-			// An address that already exists belongs to the server only if it has the server's label.
+			// If the address was already on lo, treat it as ours only if it has addrLabel, which an earlier minato process set.
 			if err == nil || hasLabeledAddr(lo, addr) {
 				added = append(added, addr)
 			}

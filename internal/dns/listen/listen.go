@@ -139,9 +139,9 @@ func (s *Sockets) openDNS(ctx context.Context, addr netip.AddrPort) error {
 
 // openUDPSockets opens the UDP sockets that share the port of one address, or inherits them from the old process.
 func (s *Sockets) openUDPSockets(ctx context.Context, addr netip.AddrPort) error {
-	bound := addr // the first socket may end up on another port, and the others follow it
+	bound := addr // changes if the first socket falls back to a free port
 	for i := range s.cfg.UDPSocketsPerAddr {
-		// The name identifies the socket across a handover. The callback runs only if the old process has none to pass on.
+		// Inherit the socket with this name from the old process. If there is none, the callback opens a new one.
 		name := fmt.Sprintf("dns/%s/udp/%s/%d", s.cfg.Netns, addr, i)
 		inherited := true
 		packetConn, err := s.cfg.Handover.PacketConn(name, func() (net.PacketConn, error) {
@@ -160,7 +160,7 @@ func (s *Sockets) openUDPSockets(ctx context.Context, addr netip.AddrPort) error
 		conn := packetConn.(*net.UDPConn)
 		s.UDP = append(s.UDP, conn)
 		s.Inherited = s.Inherited || inherited
-		// Remember the port that the first socket really got, and redirect the wanted port if it differs.
+		// If the first socket fell back to a free port, bind the others to that port too, and redirect the DNS port to it.
 		if i == 0 {
 			port := conn.LocalAddr().(*net.UDPAddr).AddrPort().Port()
 			bound = netip.AddrPortFrom(addr.Addr(), port)
@@ -197,9 +197,8 @@ func (s *Sockets) listenTCP(ctx context.Context, addr netip.AddrPort) (net.Liste
 	return listener, nil
 }
 
-// listenFirstUDP opens the first of the sockets that share a port with SO_REUSEPORT. With that option, the bind would
-// silently succeed even if another root process has the port. So the function first binds once without the option,
-// which fails if the port is in use.
+// listenFirstUDP opens the first of several SO_REUSEPORT sockets on a port. Such a bind would succeed even if another
+// root process already uses the port. To detect that conflict, it first does a test bind without SO_REUSEPORT.
 func (s *Sockets) listenFirstUDP(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
 	probe, err := s.cfg.Netns.ListenPacket(ctx, "udp", addr.String())
 	if err != nil {

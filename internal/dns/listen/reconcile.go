@@ -79,7 +79,7 @@ func (r *redirectRepairer) repairRedirects(s *Sockets) (err error) {
 		}
 	}
 
-	// The generation changes with every change to the ruleset. If it is the same, the last check still holds.
+	// nftables increments its generation number on every change. Skip the check if the number is the same as last time.
 	generation, err := r.conn.Generation()
 	if err != nil {
 		return err

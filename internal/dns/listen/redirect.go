@@ -135,7 +135,8 @@ func (r redirect) ruleExprs(family nfnl.Family) []nfnl.Expr {
 // listenWithFallback opens a socket at addr. If the namespace is shared or the port is in use, it opens a free port of
 // the same IP address instead. The caller must then redirect the original port.
 func listenWithFallback[T any](addr netip.AddrPort, cfg Config, open func(netip.AddrPort) (T, error)) (T, error) {
-	// Never fall back here. Packets to loopback, and those that a Service has already translated, are not redirected.
+	// A redirect would not work in these two cases, so the configured port is required. DNAT is not applied to packets for
+	// a loopback address, or to packets that a Service has already translated to one of the host's addresses.
 	if cfg.AddrsExist || addr.Addr().IsLoopback() {
 		return open(addr)
 	}
@@ -165,8 +166,8 @@ func (s *Sockets) recordRedirect(wanted netip.AddrPort, protocol byte, bound net
 	})
 }
 
-// installRedirects programs the recorded redirects into nftables. In a namespace that is not shared, a redirect means a
-// port conflict, so it logs a warning for each.
+// installRedirects programs the recorded port redirects into nftables. Unless Config.SharedNetns is set, a redirect
+// means that another program has taken the DNS port, so each one is logged as a warning.
 func (s *Sockets) installRedirects() error {
 	hasNonLoopbackAddr := slices.ContainsFunc(s.cfg.Addrs, func(addr netip.Addr) bool { return !addr.IsLoopback() })
 	if s.cfg.AddrsExist || !hasNonLoopbackAddr {

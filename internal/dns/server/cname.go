@@ -13,9 +13,11 @@ import (
 // maxCNAMEChain limits how many CNAMEs are followed, so that loops end.
 const maxCNAMEChain = 8
 
-// followCNAME resolves the target of a CNAME by sending it through the whole server again, so that all directives apply
-// to it, as in CoreDNS. complete builds the client's reply from the result, which is nil if the target could not be
-// resolved. complete may run later, in another goroutine.
+// followCNAME resolves the target of a CNAME as a new query, so that all Corefile directives apply to it, as in
+// CoreDNS.
+//
+// It then calls complete to build the client's reply, possibly later and in another goroutine. resolved is nil if the
+// target could not be resolved.
 func (r *responder) followCNAME(
 	target string, out, request []byte, complete func(q *query, out []byte, resolved *mdns.Msg) []byte,
 ) []byte {
@@ -25,7 +27,7 @@ func (r *responder) followCNAME(
 	counters := r.counters
 	zone := r.metricsZone
 
-	// buildReply turns the reply for the target into the client's reply.
+	// buildReply builds the client's reply from the reply to the query for the CNAME's target.
 	buildReply := func(targetReply []byte) []byte {
 		resolved := new(mdns.Msg)
 		if err := resolved.Unpack(targetReply); err != nil || !isConclusiveRcode(resolved.Rcode) {
@@ -49,8 +51,8 @@ func (r *responder) followCNAME(
 	targetRequest = binary.BigEndian.AppendUint16(targetRequest, classIN)
 	targetRequest = append(targetRequest, request[q.questionEnd:]...)
 
-	// An inner responder answers that request. If it must wait for an upstream, it calls deferReply, and the client's
-	// reply is sent later too.
+	// A second responder answers the query for the target. If it has to wait for an upstream, the client's reply is
+	// deferred too.
 	deferred := false
 	inner := responder{
 		server:       r.server,
@@ -100,8 +102,8 @@ func (r *responder) followPluginCNAME(answer *directive.Reply, out, request []by
 	return r.followCNAME(target, out, request, complete), true
 }
 
-// followExternalName adds the addresses of an ExternalName's target to the CNAMEs in out. Unlike forwardExternalName,
-// it also applies directives other than forward to the target.
+// followExternalName resolves the target of an ExternalName Service, and adds its addresses to the CNAMEs in out. The
+// target passes through all plugins, whereas forwardExternalName sends it straight to the upstreams.
 func (r *responder) followExternalName(out, request []byte, answer dns.Answer) []byte {
 	flags := r.recursionFlag() | flagAA
 

@@ -32,7 +32,7 @@ func (s *logSampler) recordEvent() int64 {
 		return 0 // another goroutine writes the line
 	}
 
-	s.unloggedEvents.Add(-events) // keeps the events that other goroutines have added meanwhile
+	s.unloggedEvents.Add(-events) // subtract instead of resetting, because other goroutines may have added events
 	return events
 }
 

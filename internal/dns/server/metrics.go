@@ -18,7 +18,7 @@ var countedTypes = [...]uint16{
 
 // Metrics distinguish two kinds of zones. These constants index socketCounters.zones.
 const (
-	clusterZone  = 0 // names that the table answers
+	clusterZone  = 0 // names in the cluster's zones
 	externalZone = 1 // all other names
 )
 
@@ -131,8 +131,8 @@ func (s *Server) newCounters(proto string, ip net.IP) *socketCounters {
 	return counters
 }
 
-// RequestCount returns the number of UDP queries plus the number of TCP connections so far. Once it stops growing, the
-// Service proxies on the nodes no longer send clients to this server.
+// RequestCount returns the total number of UDP queries and TCP connections so far. When it stops growing, the nodes
+// have stopped sending traffic to this server.
 func (s *Server) RequestCount() uint64 {
 	s.countersMu.Lock()
 	defer s.countersMu.Unlock()

@@ -13,9 +13,9 @@ import (
 	"minato/internal/dns/forward"
 )
 
-// innerServers runs the server blocks that a Corefile defines on other ports. The Corefile's own forwards reach them at
-// 127.0.0.1. Each server listens on a free loopback port instead of the configured one, because a Corefile must not
-// occupy ports of the host.
+// innerServers serves the Corefile's server blocks on additional ports, such as ".:5353". Only the Corefile's own
+// forwards to 127.0.0.1 can reach them. Each listens on a free loopback port instead of the configured one, because a
+// Corefile must not occupy ports of the host.
 type innerServers struct {
 	mu     sync.Mutex
 	byPort map[uint16]*innerServer // keyed by the port in the Corefile
@@ -31,8 +31,8 @@ type innerServer struct {
 
 var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// configurePorts starts, reconfigures and stops inner servers to match settings.Ports. It returns the settings with
-// their forwards redirected to those servers.
+// configurePorts runs one server for each additional port of the Corefile (settings.Ports), and stops those that are no
+// longer needed. It returns settings in which forwards to such a port point to the server's real address.
 func (s *Server) configurePorts(settings directive.Settings) (directive.Settings, error) {
 	servers := &s.innerServers
 	servers.mu.Lock()
@@ -46,7 +46,6 @@ func (s *Server) configurePorts(settings directive.Settings) (directive.Settings
 		return settings, err
 	}
 
-	// Start servers for new ports.
 	if servers.byPort == nil {
 		servers.byPort = map[uint16]*innerServer{}
 	}
@@ -61,7 +60,6 @@ func (s *Server) configurePorts(settings directive.Settings) (directive.Settings
 		servers.byPort[port] = inner
 	}
 
-	// Stop the servers of removed ports.
 	for port, inner := range servers.byPort {
 		if _, ok := settings.Ports[port]; !ok {
 			inner.stop()
@@ -69,7 +67,7 @@ func (s *Server) configurePorts(settings directive.Settings) (directive.Settings
 		}
 	}
 
-	// Configure only now, because a forward may point to any of the new servers.
+	// Configure the servers after all have started, because a forward needs the real address of the server it points to.
 	for port, portSettings := range settings.Ports {
 		redirected := servers.redirectForwards(portSettings)
 		if err := servers.byPort[port].Configure(redirected); err != nil {

@@ -237,7 +237,7 @@ func (q *query) writeRecords(out []byte, flags uint16, reply *directive.Reply) [
 	msg.Answer = reply.Answer
 	msg.Ns = reply.Ns
 	msg.Extra = reply.Extra
-	msg.Truncated = false // the header was copied from the client
+	msg.Truncated = false // clear the TC bit in case the client's query had it set
 	msg.Compress = true
 
 	// Preserve the client's letter case.

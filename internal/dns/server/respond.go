@@ -29,7 +29,7 @@ type responder struct {
 	addrRotation uint32          // incremented for each query, to rotate the order of addresses
 	metricsZone  int             // clusterZone or externalZone, for metrics
 	blocks       *directive.Blocks
-	block        *directive.Block     // block that matched the client's query; a rewritten query stays in it
+	block        *directive.Block     // server block that handles the query, even after a rewrite
 	observers    []directive.Observer // observers that are waiting for the reply
 	cnameDepth   int                  // number of CNAMEs that were followed to reach this query
 }
@@ -98,7 +98,7 @@ func (r *responder) deferObservedReply() func(reply []byte) {
 		return send
 	}
 
-	// Take over the observers and copy the query, because r is reused for the next message.
+	// r is reused for the next message, so move the observers out of it and copy the query.
 	observers := r.observers
 	r.observers = nil
 	log := r.server.log

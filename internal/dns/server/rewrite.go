@@ -15,8 +15,8 @@ import (
 func (r *responder) answerRewritten(
 	rewrite *directive.QueryRewrite, chain []directive.CompiledStep, out, request []byte,
 ) []byte {
-	// Encode the new name, and decode the client's question to restore it later. dns.ParseName is not enough here, because
-	// the name comes from the client and may contain escapes.
+	// Encode the rewritten name. It derives from the client's name and may contain escapes, which dns.ParseName does not
+	// support. Also decode the original question, which the reply must repeat.
 	name := make([]byte, 255)
 	original := new(mdns.Msg)
 	nameLen, err := mdns.PackDomainName(mdns.Fqdn(rewrite.Name), name, 0, nil, false)
@@ -33,7 +33,8 @@ func (r *responder) answerRewritten(
 	rewritten = binary.BigEndian.AppendUint16(rewritten, classIN)
 	rewritten = append(rewritten, request[r.query.questionEnd:]...)
 
-	// An inner responder runs the rest of the chain. If its reply is sent later, deferReply converts it back then.
+	// A second responder runs the remaining plugins for the rewritten query. Its deferReply restores the client's original
+	// question in a reply that arrives later.
 	limit := r.query.maxReplyLen
 	inner := responder{
 		server:       r.server,
@@ -52,7 +53,7 @@ func (r *responder) answerRewritten(
 		},
 	}
 
-	// limit may be a UDP client's smaller size, but parse expects maxUDPSize or maxTCPSize.
+	// parse expects the transport's maximum size, not the smaller size that a UDP client may have asked for.
 	inner.query.parse(rewritten, max(limit, maxUDPSize))
 	if inner.query.rejectRcode != 0 { // rewritten to an unsupported type, such as AXFR
 		return r.answerExternal(&directive.Denial{Rcode: inner.query.rejectRcode}, out, request)

@@ -160,7 +160,7 @@ func (s *Server) Configure(settings directive.Settings) error {
 		return err
 	}
 
-	// Create a pool for each forward rule, and chain the pools of each server block.
+	// Create a pool of upstreams for each forward rule. Link the pools of a server block in order, for the "next" option.
 	lastPoolByZone := map[string]*forward.Pool{}
 	for route := range next.Routes() {
 		pool := s.forwarder.NewPool(route.Rule)
@@ -215,9 +215,9 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	defer s.innerServers.close()
 	defer s.forwarder.Close()
 
-	// As an endpoint of the DNS Service (AddrsExist), wait for the settings before opening sockets. Until then, clients
-	// get "connection refused" and can try another endpoint at once. During a handover the new process cannot wait here,
-	// because it must claim the sockets before the old process exits.
+	// If the server is an endpoint of the DNS Service, keep its port closed until the Corefile is loaded. Clients then get
+	// "connection refused" and can try another endpoint at once. During a handover, do not wait: the new process must take
+	// over the sockets before the old one exits.
 	refuseWhileWaiting := s.cfg.AddrsExist && !s.cfg.Handover.HasPredecessor()
 	if refuseWhileWaiting {
 		if err := s.awaitSettings(ctx); err != nil {
@@ -235,7 +235,8 @@ func (s *Server) Run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, socks.Close()) }()
 
-	// Do not read queries yet if the settings are missing, or if the old process still answers from a complete table.
+	// Wait for the Corefile before reading queries. After a handover, also wait for the initial sync of the records; the
+	// old process answers in the meantime.
 	if err := s.awaitSettings(ctx); err != nil {
 		return nil
 	}
@@ -307,8 +308,8 @@ func (s *Server) serveMetrics(serving context.Context, wg *sync.WaitGroup, liste
 // listenRetryInterval is how often the server tries again to open a port that another process is using.
 const listenRetryInterval = 2 * time.Second
 
-// openSockets opens the server's sockets. On the host's own addresses (Config.AddrsExist), another process may be using
-// the port. openSockets then retries until the port is free.
+// openSockets opens the server's sockets. If Config.AddrsExist is set and another process is using the port, it retries
+// until the port is free.
 func (s *Server) openSockets(ctx context.Context) (*listen.Sockets, error) {
 	cfg := listen.Config{
 		Netns:             s.cfg.Netns,

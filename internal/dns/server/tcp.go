@@ -24,9 +24,9 @@ const (
 	maxTCPConnsPerClient = 64   // per client address
 	maxTCPQuerySize      = 4096
 
-	// serviceEndpointConnFactor multiplies the connection limits when the server is an endpoint of the DNS Service. A single
-	// client may then be a cache for a whole node, such as NodeLocal DNSCache, which opens a connection for each query in
-	// flight.
+	// serviceEndpointConnFactor multiplies the connection limits when the server is an endpoint of the DNS Service. A
+	// single client may then be a cache for a whole node, such as NodeLocal DNSCache, which opens a connection for each
+	// query in flight.
 	serviceEndpointConnFactor = 16
 )
 
@@ -110,7 +110,8 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 	writer := &replyWriter{conn: conn}
 	defer writer.waitAndClose()
 
-	// As an endpoint of the DNS Service, close gracefully at shutdown, so that clients see no reset and simply retry.
+	// If the server is an endpoint of the DNS Service, close connections without a TCP reset at shutdown. Clients then
+	// simply retry.
 	if s.cfg.AddrsExist {
 		defer func() {
 			if ctx.Err() != nil {
@@ -127,7 +128,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 	})
 	defer func() {
 		if !stopInterrupt() {
-			<-interrupted // wait, so that it cannot overwrite the deadline that closeGracefully sets
+			<-interrupted // let the callback finish, or it could overwrite the deadline of closeGracefully
 		}
 	}()
 
@@ -136,7 +137,7 @@ func (s *Server) serveConn(ctx context.Context, conn net.Conn, client netip.Addr
 	var out []byte
 	for {
 		conn.SetReadDeadline(time.Now().Add(tcpIdleTimeout))
-		if ctx.Err() != nil { // the deadline above may have overwritten the interrupt
+		if ctx.Err() != nil { // SetReadDeadline above may have undone the deadline that cancellation set
 			return
 		}
 

@@ -24,7 +24,7 @@ func (s *Server) serveUDP(conn *net.UDPConn) error {
 	var sender netip.AddrPort // source of the message that is being answered
 	r := responder{server: s, counters: s.newCounters("udp", conn.LocalAddr().(*net.UDPAddr).IP)}
 	r.deferReply = func() func([]byte) {
-		// copied, because the loop below overwrites sender
+		// Copy the address, because the loop below overwrites sender for each message.
 		client := sender
 		return func(reply []byte) { conn.WriteToUDPAddrPort(reply, client) } //nolint:errcheck // the client retries
 	}

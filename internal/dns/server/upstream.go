@@ -69,7 +69,7 @@ type pendingQuery struct {
 	server            *Server
 	query             query
 	client            netip.Addr
-	headerAndQuestion []byte // header and question of the request
+	headerAndQuestion []byte
 	counters          *socketCounters
 	metricsZone       int
 	receivedAt        time.Time
@@ -112,7 +112,7 @@ func buildForwardedReply(q *query, out []byte, answer *forward.Answer) []byte {
 	body, kept := dns.TruncateRecords(out[start:], total, q.replyRoom()-start)
 	out = out[:start+len(body)]
 
-	// The remaining records fill the sections in order. Losing only additional records does not set the TC flag.
+	// Count the kept records per section. Set the TC (truncated) flag only if answer or authority records were dropped.
 	answers := min(answer.Answers, uint16(kept))
 	authority := min(answer.Authority, uint16(kept)-answers)
 	extra := min(answer.Extra, uint16(kept)-answers-authority)
@@ -128,7 +128,7 @@ func (r *responder) forwardExternalName(out, request []byte, answer dns.Answer) 
 	route := r.blocks.MatchRoute([]byte(answer.CNAMETarget))
 	r.query.shuffleAddrs = r.block.Shuffles()
 
-	// Decode the CNAMEs. That needs the answer count in the header for a moment.
+	// Decode the CNAMEs in out. Unpack reads their number from the header, so set it temporarily.
 	cnames := new(mdns.Msg)
 	binary.BigEndian.PutUint16(out[answerCountOffset:], answer.Answers)
 	err := cnames.Unpack(out)
