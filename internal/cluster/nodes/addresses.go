@@ -17,8 +17,8 @@ import (
 // ErrPodCIDRExhausted marks an Attach error: the node's pod range has no free address left.
 var ErrPodCIDRExhausted = errors.New("no pod address left")
 
-// allocatePodAddr returns the pod address of one IP family behind a link. If there is none yet, it allocates the next
-// free one. The caller must hold n.mu.
+// allocatePodAddr returns the address of the pod that is attached to link l, in one IP family. If the pod has none yet,
+// it allocates the next free address. The caller must hold n.mu.
 func (n *node) allocatePodAddr(family int, l netlink.Link) (netip.Addr, error) {
 	pods := n.PodCIDRs[family]
 	existing, highest, err := n.scanPodRoutes(pods, l)

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// AddrPreference describes the address that a Host node has used so far, in one IP family. It is zero at the first
-// start.
+// AddrPreference guides the choice of the node's address, in one IP family, when the machine itself is the node (a Host
+// node). It holds the addresses used so far, so it is zero at the first start.
 type AddrPreference struct {
 	Addr              netip.Addr
 	Interface         string         // the interface that had Addr; empty if unknown
@@ -20,15 +20,14 @@ type AddrPreference struct {
 	LoadBalancerAddrs []netip.Addr   // sample LoadBalancer IPs; the node prefers their network
 }
 
-// machineNetConfig is the machine's addresses, default routes and interfaces in one IP family.
 type machineNetConfig struct {
 	networks      []MachineNetwork
 	defaultRoutes []defaultRoute
 	physicalLinks []string // links that lead to other machines, with or without an address
 }
 
-// chooseNetwork returns the network for a Host node. The node stays on its interface, because another one would not
-// reach the machines that use the Services. If the node has to wait for an address, the error is ErrNoNetwork.
+// chooseNetwork picks the machine's address that a Host node uses. It keeps the node on its current interface, because
+// clients of the Services may be unreachable from another one. It returns ErrNoNetwork if no address is suitable yet.
 func (m machineNetConfig) chooseNetwork(p AddrPreference, family string) (MachineNetwork, error) {
 	current, hasCurrent := findNetwork(m.networks, func(n MachineNetwork) bool { return n.Addr.Addr() == p.Addr })
 	if p.Pinned {
@@ -39,14 +38,14 @@ func (m machineNetConfig) chooseNetwork(p AddrPreference, family string) (Machin
 		return current, nil
 	}
 
-	// Skip low-priority addresses, and virtual networks unless the node uses them already. Once the node has an address,
-	// prefer the networks that contain the LoadBalancer IPs.
+	// A virtual network, such as Docker's bridge, is a candidate only if the node already uses it.
 	hasLoadBalancerIP := func(n MachineNetwork) bool { return slices.ContainsFunc(p.LoadBalancerAddrs, n.Addr.Contains) }
 	candidates := filterNetworks(m.networks, func(n MachineNetwork) bool {
-		return !n.lowPriority && (!n.IsVirtual || n.Interface == p.Interface ||
-			(n.Addr.Addr() == p.Addr && hasLoadBalancerIP(n)))
+		usedByNode := n.Interface == p.Interface || (n.Addr.Addr() == p.Addr && hasLoadBalancerIP(n))
+		return !n.lowPriority && (!n.IsVirtual || usedByNode)
 	})
 
+	// Except at the first start, prefer the networks that contain the LoadBalancer IPs.
 	withLoadBalancerIP := filterNetworks(candidates, hasLoadBalancerIP)
 	if len(withLoadBalancerIP) > 0 && p.Addr.IsValid() {
 		candidates = withLoadBalancerIP
@@ -59,9 +58,9 @@ func (m machineNetConfig) chooseNetwork(p AddrPreference, family string) (Machin
 		}
 	}
 
-	// Then a new address on the same interface, or in the same network.
+	// Otherwise, prefer a new address on the node's interface, and then one in the node's subnet.
 	near := filterNetworks(candidates, func(n MachineNetwork) bool { return n.Interface == p.Interface })
-	if len(near) == 0 { // for example Wi-Fi, after the cable was pulled
+	if len(near) == 0 { // the subnet may be on another interface now, such as Wi-Fi
 		near = filterNetworks(candidates, func(n MachineNetwork) bool {
 			return n.Addr.Contains(p.Addr) || (p.Addr.IsValid() && hasLoadBalancerIP(n))
 		})
@@ -73,21 +72,20 @@ func (m machineNetConfig) chooseNetwork(p AddrPreference, family string) (Machin
 		return near[0], nil
 	}
 
-	// Move to another interface only if the node's own is gone.
+	// Move to the interface with the default route only if the node's interface no longer exists.
 	linkExists := slices.Contains(m.physicalLinks, p.Interface)
 	if n, ok := m.defaultRouteNetwork(candidates); ok && !linkExists {
 		return n, nil
 	}
 
-	// Nothing better was found. Keep the current address, wait for an interface to get one, or, at the first start on a
-	// machine without physical links, accept a virtual network.
-	switch hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(candidates)); {
+	hasUnaddressedLink := len(m.physicalLinks) > len(interfaceSet(candidates))
+	switch {
 	case hasCurrent && (linkExists || len(candidates) == 0 || hasUnaddressedLink):
-		return current, nil // until a better address appears
-	case linkExists || (p.Addr.IsValid() && hasUnaddressedLink):
+		return current, nil // keep the current address until a better one appears
+	case linkExists || (p.Addr.IsValid() && hasUnaddressedLink): // wait for the interface to get an address
 		return current, fmt.Errorf("%w: %s has no %s address; connect it to your network, or choose another link with "+
 			"`minato up --node NAME[=ADDRESS]`", ErrNoNetwork, cmp.Or(p.Interface, "the link to the LAN"), family)
-	case len(m.physicalLinks) == 0 && !p.Addr.IsValid():
+	case len(m.physicalLinks) == 0 && !p.Addr.IsValid(): // first start without physical links: allow virtual networks
 		candidates = filterNetworks(m.networks, func(n MachineNetwork) bool { return !n.lowPriority })
 		if n, ok := m.defaultRouteNetwork(candidates); ok {
 			return n, nil

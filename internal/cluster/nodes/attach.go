@@ -16,8 +16,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// podGateway4 and gateway6 are the default gateways of every pod. No interface has these addresses. Instead, the pod has a
-// permanent neighbor entry that maps them to the node's end of its veth pair.
+// podGateway4 and podGateway6 are the default gateways of every pod. No interface has these addresses. Instead, the pod
+// has a permanent neighbor entry that maps them to the node's end of its veth pair.
 var (
 	podGateway4 = netip.AddrFrom4([4]byte{169, 254, 1, 1})
 	podGateway6 = netip.MustParseAddr("fe80::1")
@@ -30,27 +30,28 @@ func (f Family) podGateway() netip.Addr {
 	return podGateway4
 }
 
-// AttachRequest asks for the link of a pod or, with HostNetwork, for the node's own namespace.
+// AttachRequest asks to connect a pod to its node with a veth pair. A hostNetwork pod gets the node's namespace
+// instead.
 type AttachRequest struct {
 	Node        string
 	Netns       string // path where the sandbox's network namespace is mounted
 	ContainerID string // the sandbox's ID, which identifies the link in later calls
-	IfName      string // name of the pod's end; empty means eth0
+	IfName      string // name of the interface inside the pod; empty means eth0
 	HostNetwork bool
-	Ports       []PortMapping // ports of the node that lead to the pod; not with HostNetwork
+	Ports       []PortMapping // the pod's hostPorts; ignored with HostNetwork
 }
 
 // AttachResult describes the link and the addresses of a pod.
 type AttachResult struct {
 	IfName   string         // empty with HostNetwork
 	MAC      string         // empty with HostNetwork
-	Addrs    []netip.Prefix // one per family: of the pod or, with HostNetwork, of the node
+	Addrs    []netip.Prefix // the pod's address in each IP family; the node's with HostNetwork
 	Gateways []netip.Addr   // one per family; none with HostNetwork
 }
 
-// Attach links a sandbox to its node and allocates its addresses. A second call for the same container returns the same
-// result, and completes the first one if it was interrupted. Errors are ErrNodeNotFound, ErrPodCIDRExhausted or come
-// from the kernel. After an error, nothing of the link is left.
+// Attach connects a sandbox to its node and allocates its addresses. It is idempotent, so a second call completes an
+// interrupted one. On error, it deletes the pod's veth pair, and returns ErrNodeNotFound, ErrPodCIDRExhausted or an
+// error from the kernel.
 func (n *Network) Attach(ctx context.Context, req AttachRequest) (AttachResult, error) {
 	node, err := n.node(req.Node)
 	if err != nil {
@@ -113,14 +114,14 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	}
 	defer pod.Close()
 
-	// Both ends get their hardware addresses at once, so that each can have a neighbour entry for the other.
+	// Set both MAC addresses at creation, because the static neighbor entries below need them.
 	nodeEnd, podEnd, err := ensureVethPair(vethEnd{n.nsHandle, podLinkName(req.ContainerID), hardwareAddr(podGateway4)},
 		vethEnd{pod, req.IfName, podHardwareAddr(req.ContainerID)})
 	if err != nil {
 		return AttachResult{}, err
 	}
 
-	if n.IsHost { // on the host, Delete finds the link by this alias
+	if n.IsHost { // the alias lets Delete tell our veth from the machine's other interfaces
 		if err := n.LinkSetAlias(nodeEnd, ownerMark(n.instance)); err != nil {
 			return AttachResult{}, err
 		}
@@ -138,7 +139,6 @@ func (n *node) attachPod(ctx context.Context, req AttachRequest) (AttachResult, 
 	}
 
 	result := AttachResult{IfName: req.IfName, MAC: podEnd.Attrs().HardwareAddr.String()}
-	// Allocate one address per IP family, which also adds the node's route to the pod.
 	for i, f := range n.families {
 		addr, err := n.allocatePodAddr(i, nodeEnd)
 		if err != nil {

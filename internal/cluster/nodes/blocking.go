@@ -27,10 +27,11 @@ type requiredFlow struct {
 	firstPacket ruleeval.Packet
 }
 
-// requiredFlows returns the connections that the cluster needs across a boundary. It omits those to the outside while
-// the machine is offline.
+// requiredFlows returns the connections that the host's firewalls must allow for the cluster to work, in one IP family.
+// It omits connections to the outside while the machine is offline.
 func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
-	// A made-up pod interface stands for all pods of a Host node. With virtual nodes, the host's link is used instead.
+	// Cluster traffic reaches the host on its link to the virtual nodes. If the host itself is the node, each pod has its
+	// own veth, so use a made-up one that represents them all.
 	clusterLink := ruleeval.Link{Name: podLinkName(""), Index: math.MaxInt32}
 	clusterRange := b.NodeCIDR
 	apiAddr := b.HostAddr
@@ -51,7 +52,7 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 		}
 		flows = append(flows, requiredFlow{path, problem, p})
 	}
-	if len(b.hostPorts) > 0 && b.Family == h.boundaries[0].Family { // the API has only the first family
+	if len(b.hostPorts) > 0 && b.Family == h.boundaries[0].Family { // the API listens only on the primary IP family
 		add(PodsToHost, "pods do not reach the API", ruleeval.Packet{
 			Hook:       nfnl.Input,
 			In:         clusterLink,
@@ -75,7 +76,6 @@ func (h *host) requiredFlows(b boundary) (flows []requiredFlow, err error) {
 		}
 	}
 
-	// Virtual nodes need only one more flow. A Host node's kubelet, pods and DNS are behind the host's firewall too.
 	if b.hostNode == nil {
 		add(HostToNodes, "this machine does not reach the nodes", ruleeval.Packet{
 			Hook: nfnl.Output,
@@ -140,7 +140,7 @@ func (h *host) uplink(ipv6 bool) netlink.Link {
 	return link
 }
 
-// linkByAddr returns the link that has an address, or nil.
+// linkByAddr returns the interface to which addr is assigned, or nil.
 func (h *host) linkByAddr(addr netip.Addr) (netlink.Link, error) {
 	all, err := netns.RetryDump(func() ([]netlink.Addr, error) { return h.AddrList(nil, netlinkFamily(addr.Is6())) })
 	if i := slices.IndexFunc(all, func(a netlink.Addr) bool { return a.IP.Equal(addr.AsSlice()) }); i >= 0 {
@@ -222,7 +222,7 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 	var place string
 	var problems []string
 	for _, flow := range flows {
-		// Check both directions. Reply turns the input hook into output, but not output into input.
+		// Check the first packet and its reply. The reply to an outgoing packet arrives at the input hook.
 		packets := []ruleeval.Packet{flow.firstPacket, flow.firstPacket.Reply()}
 		if flow.firstPacket.Hook == nfnl.Output {
 			packets[1].Hook = nfnl.Input
@@ -254,8 +254,8 @@ func (h *host) checkChain(b boundary, ch nfnl.Chain, flows []requiredFlow) (prob
 	return problem, nil
 }
 
-// trafficAtHook describes all cluster traffic at a hook with few matches, so that the user needs few rules to accept
-// it.
+// trafficAtHook returns a few broad matches that cover all cluster traffic at a netfilter hook. They keep the firewall
+// commands that we suggest to the user short.
 func (b boundary) trafficAtHook(hook nfnl.Hook) []trafficMatch {
 	switch {
 	case hook == nfnl.Forward:
@@ -290,7 +290,7 @@ func formatBlockedMessage(place string, ch nfnl.Chain, problem, advice, fix stri
 		ch.Family, ch.Table, problem, advice, fix)
 }
 
-// persistenceAdvice says how to keep new rules across a reload. Only the user knows which file has the rules.
+// persistenceAdvice tells the user how to make the suggested rules survive a reload of the firewall.
 func persistenceAdvice(ch nfnl.Chain) string {
 	switch {
 	case isFirewalld(ch.Table):

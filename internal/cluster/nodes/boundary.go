@@ -18,17 +18,17 @@ import (
 // host's nftables table, its firewall rules and its routes are derived from it.
 type boundary struct {
 	Family
-	hostLink          string   // the host's link into the LAN
+	hostLink          string   // the host's interface to the virtual nodes' bridge
 	hostPorts         []uint16 // Config.HostPorts
 	dnsZonePort       uint16   // Config.DNSZonePort
 	lanAccess         bool     // Config.LANAccess
 	nodePodCIDRs      []netip.Prefix
-	firewalldCommands string // the commands that open firewalld
+	firewalldCommands string // shell commands that let cluster traffic through firewalld
 	addrs             *clusterAddrs
 	hostNode          *hostNodeInfo // nil with virtual nodes
 }
 
-// hostNodeInfo describes a Host node. There is no virtual LAN then, so the boundary is at the pods' interfaces.
+// hostNodeInfo describes a Host node: the machine itself is the only node, and pods attach to it directly.
 type hostNodeInfo struct {
 	localAddrs localAddrMatcher // the machine's addresses, updated by host.refreshLocalAddrs
 	addr       netip.Addr
@@ -66,7 +66,7 @@ func newBoundaries(c Config) (boundaries []boundary) {
 	return boundaries
 }
 
-// hostLinkAddr returns the address of the host's link into the LAN.
+// hostLinkAddr returns the host's address on the nodes' LAN, with the LAN's prefix length.
 func (b boundary) hostLinkAddr() netip.Prefix { return netip.PrefixFrom(b.HostAddr, b.NodeCIDR.Bits()) }
 
 // trafficMatch describes traffic that may pass. Empty fields match everything.
@@ -74,9 +74,9 @@ type trafficMatch struct {
 	inLink, outLink string
 	src, dst        netip.Prefix
 	tcpPort         uint16
-	udpPort         uint16 // only in commands for the user
-	onlyEstablished bool   // only packets of established connections
-	// onlyDNAT matches only connections with DNAT, such as those to a Service or a hostPort.
+	udpPort         uint16 // ignored by acceptRule; only for suggested commands
+	onlyEstablished bool
+	// onlyDNAT restricts the match to DNATed connections, such as those to a Service or a hostPort.
 	onlyDNAT bool
 }
 
@@ -89,15 +89,15 @@ func (b boundary) forwardedTraffic() []trafficMatch {
 	return []trafficMatch{{inLink: b.hostLink}, {outLink: b.hostLink, onlyEstablished: !b.lanAccess}}
 }
 
-// inputTraffic returns the traffic that the host itself must accept, which is connections to HostPorts. A Host node
-// also receives DNS queries, and connections to backends on the node: the Ingress proxy and hostNetwork pods.
+// inputTraffic returns the traffic that the host's input chain must accept: connections to Config.HostPorts. If the
+// host is the node, this also includes DNS queries, and Service traffic to the Ingress proxy and hostNetwork pods.
 func (b boundary) inputTraffic() (traffic []trafficMatch) {
 	if b.hostNode != nil {
 		for _, a := range b.hostNode.dnsAddrs {
 			traffic = append(traffic, trafficMatch{src: b.PodCIDR, dst: singleIPPrefix(a)})
 		}
 		traffic = append(traffic, trafficMatch{dst: singleIPPrefix(b.hostNode.addr), onlyDNAT: true},
-			trafficMatch{src: b.hostNode.podCIDR, onlyEstablished: true}) // replies to probes and to the proxy
+			trafficMatch{src: b.hostNode.podCIDR, onlyEstablished: true}) // replies to kubelet probes and the Ingress proxy
 	}
 
 	for _, port := range b.hostPorts {
@@ -112,8 +112,8 @@ func (b boundary) inputTraffic() (traffic []trafficMatch) {
 	return traffic
 }
 
-// hostNodeRoutes returns the routes that keep a Host node's packets for pods and Services off the default route. With
-// virtual nodes, rejectLeakingTraffic does this.
+// hostNodeRoutes returns catch-all routes for the pod and Service ranges, so that packets to unused addresses in them
+// do not leak out through the default route. Only a Host node needs these routes.
 func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 	if b.hostNode == nil {
 		return nil
@@ -124,8 +124,8 @@ func (b boundary) hostNodeRoutes(instance string) (routes []netlink.Route) {
 		routes = append(routes, newOwnedRoute(p, pods))
 	}
 
-	// The kernel needs a route to a ClusterIP before it translates the destination. Packets that are not translated end on
-	// lo, which drops them.
+	// The kernel looks up a route before DNAT, so ClusterIPs need one. It points to lo, where packets without DNAT are
+	// dropped.
 	services := netlink.Route{LinkIndex: loopbackIndex, Src: b.hostNode.addr.AsSlice(), MTU: mtu, Priority: pods.Priority}
 	for _, p := range subtractPrefixes(b.serviceRanges(), b.hostOwnedRanges()) {
 		routes = append(routes, newOwnedRoute(p, services))

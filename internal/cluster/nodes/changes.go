@@ -22,15 +22,15 @@ import (
 // changeSet is a bit mask of the parts of the host's network that may have changed.
 type changeSet uint32
 
-// When an interface goes down or loses an address, the kernel deletes IPv4 routes without an event. So a step that
-// reads routes must also run after linksChanged and addressesChanged.
+// The kernel sends no route event for IPv4 routes that vanish because their interface went down or lost its address.
+// Code that depends on routes must therefore react to linksChanged and addressesChanged too.
 const (
 	linksChanged     changeSet = 1 << iota
-	addressesChanged           // except link-local ones
+	addressesChanged           // ignores link-local addresses
 	routesChanged              // only those that host.isRelevantRoute accepts
 	ipRulesChanged             // policy routing
-	rulesetChanged             // of nftables, and so of iptables-nft
-	intervalElapsed            // reconcileInterval has passed; only for cheap steps
+	rulesetChanged             // nftables rules, including those of iptables-nft
+	intervalElapsed            // the periodic tick; triggers only cheap checks
 	allChanged       = intervalElapsed<<1 - 1
 )
 
@@ -42,8 +42,8 @@ type changeWatcher struct {
 	readLoop       sync.WaitGroup
 }
 
-// watchChanges starts to collect events. Other programs' routes count only if isRelevant accepts them, so that a
-// routing daemon with a full table does not keep the reconciler busy.
+// watchChanges subscribes to netlink events in ns. It ignores other programs' routes unless isRelevant accepts their
+// destination, so that a BGP daemon with a full routing table does not cause constant reconciles.
 func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeWatcher, error) {
 	socket, err := ns.SubscribeRouteEvents(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
 		unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE,
@@ -61,7 +61,7 @@ func watchChanges(ns netns.NS, isRelevant func(dst netip.Prefix) bool) (*changeW
 				return
 			}
 
-			changed := allChanged // if events were lost or cannot be parsed
+			changed := allChanged // assume that everything changed if events were lost or cannot be parsed
 			if messages, parseErr := syscall.ParseNetlinkMessage(buf[:n]); err == nil && parseErr == nil {
 				changed = 0
 				for _, m := range messages {
@@ -86,7 +86,7 @@ func (c *changeWatcher) close() {
 	c.readLoop.Wait()
 }
 
-// classifyEvent returns the part that an event has changed, or 0 if the event does not matter.
+// classifyEvent returns the kind of change that a netlink message reports, or 0 if the change does not matter.
 func classifyEvent(m syscall.NetlinkMessage, isRelevant func(netip.Prefix) bool) changeSet {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
@@ -102,11 +102,11 @@ func classifyEvent(m syscall.NetlinkMessage, isRelevant func(netip.Prefix) bool)
 			break
 		}
 		dst, _ := netip.AddrFromSlice(nfnl.Attr(m.Data[unix.SizeofRtMsg:], unix.RTA_DST))
-		// Local routes define the machine's own addresses for localAddrMatcher.
+		// A route of type "local" makes its destination an address of this machine, so it counts as an address change.
 		if m.Data[7] == unix.RTN_LOCAL && !(dst.Is6() && dst.IsLinkLocalUnicast()) {
 			return addressesChanged
 		}
-		// Count default routes, which have no destination, our own routes, and those that isRelevant accepts.
+		// A route matters if it is a default route (no destination), if minato added it, or if isRelevant accepts it.
 		if !dst.IsValid() || m.Data[5] == byte(routeProtocol) || isRelevant(netip.PrefixFrom(dst, int(m.Data[1]))) {
 			return routesChanged
 		}

@@ -42,8 +42,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Config describes the network of an instance. It must be free of contradictions, as instance.Config.Complete ensures.
-// This package does not modify it.
+// Config describes the network of an instance. This package neither validates nor modifies it; the caller validates it
+// with instance.Config.Complete.
 type Config struct {
 	Name        string   // the instance's name, which prefixes its namespaces
 	StateDir    string   // the directory for the journal; must exist for Up
@@ -54,19 +54,19 @@ type Config struct {
 	DNSZonePort uint16   // the port on which the host answers other machines' DNS queries; 0: none
 	LANAccess   bool     // other machines may connect to the cluster too, not only the host
 	Log         *slog.Logger
-	// DataPath lists what the data path of a Host node adds to the host's namespace. Delete removes it.
+	// DataPath lists the tables and addresses that the Service data path adds to the host, so that Delete can remove them.
+	// It applies only if the host is the node.
 	DataPath DataPath
-	// RangesFixed is true if the cluster has data, so that its ranges cannot change. Up then accepts ranges that overlap
-	// networks of the host, and FindOverlaps reports them.
+	// RangesFixed is true for an existing cluster, whose CIDRs can no longer change. If they overlap a network of the
+	// host, Up still succeeds, and FindOverlaps reports the overlap.
 	RangesFixed bool
 	// Resolvers are DNS servers that the host still has to reach if their addresses are in the pod or Service range.
 	Resolvers []netip.Addr
-	// PolicyDenies reports whether NetworkPolicies may deny a pod's TCP connection. nil: they deny none.
+	// PolicyDenies, optional, reports whether a NetworkPolicy may deny a TCP connection from pod to the given address.
 	PolicyDenies func(pod netip.Addr, to netip.AddrPort) bool
 }
 
-// DataPath lists what a data path adds to the namespace of its node: the names of its nftables tables, and the
-// addresses on lo at which the node itself answers.
+// DataPath lists the nftables tables and the loopback addresses that the Service data path adds to its node.
 type DataPath struct {
 	Tables []string     `json:"tables,omitempty"`
 	Addrs  []netip.Addr `json:"addrs,omitempty"`
@@ -74,7 +74,7 @@ type DataPath struct {
 
 // Family holds the ranges of one IP family.
 type Family struct {
-	NodeCIDR    netip.Prefix // the LAN. With a Host node: the host's own network, only read
+	NodeCIDR    netip.Prefix // the nodes' subnet; with a Host node, the machine's existing subnet
 	PodCIDR     netip.Prefix // the range of all pods
 	ServiceCIDR netip.Prefix // the range of ClusterIPs
 	HostAddr    netip.Addr   // the host's address on the LAN and the nodes' gateway; not used with a Host node
@@ -82,10 +82,9 @@ type Family struct {
 
 func (f Family) isIPv6() bool { return f.PodCIDR.Addr().Is6() }
 
-// nftFamily returns the matching nftables family.
 func (f Family) nftFamily() nfnl.Family { return nfnl.FamilyOf(f.PodCIDR.Addr()) }
 
-// Node is one node. Its addresses and pod ranges are in the order of Config.Families.
+// Node configures one node. Addrs and PodCIDRs have one entry per IP family, in the order of Config.Families.
 type Node struct {
 	Name         string
 	Addrs        []netip.Addr

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// partitionDefaultRoutes separates the unicast routes that make up a default route from all others.
+// partitionDefaultRoutes divides the unicast routes into those that act as a default route, and the rest.
 //
-// VPN clients split their default route so that it wins over the machine's own: into halves, quarters, or a list that
-// omits some networks. Such routes share an interface and a table, and together cover at least half of the internet. A
-// route nested inside one of them does not count, because it leads to a specific network.
+// VPN clients override the default route with several narrower ones, such as 0.0.0.0/1 and 128.0.0.0/1. So routes also
+// count as default if they share an interface and a table, and together cover at least half of the internet. A more
+// specific route inside one of them does not count.
 func partitionDefaultRoutes(routes []netlink.Route) (defaults, others []netlink.Route) {
 	type routeGroup struct{ family, table, link int }
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST })
@@ -24,7 +24,8 @@ func partitionDefaultRoutes(routes []netlink.Route) (defaults, others []netlink.
 		return comparePrefixes(toPrefix(a.Dst), toPrefix(b.Dst))
 	})
 
-	// Add up how much of the internet each group covers. The sort puts a nested route after the one that contains it.
+	// Add up the share of the internet that each interface and table covers. Skip routes nested in a wider one, which the
+	// sort has put first.
 	lastOuter := map[routeGroup]netip.Prefix{}
 	covered := map[routeGroup]float64{}
 	nested := make([]bool, len(routes))
@@ -39,7 +40,7 @@ func partitionDefaultRoutes(routes []netlink.Route) (defaults, others []netlink.
 	}
 
 	for i, r := range routes {
-		const widestPrivate = 7 // fc00::/7; a wider route cannot lead to a private network
+		const widestPrivate = 7 // fc00::/7 is the widest private range
 		bits := toPrefix(r.Dst).Bits()
 		groupIsDefault := covered[routeGroup{r.Family, r.Table, r.LinkIndex}] >= 0.5
 		if bits <= 1 || (groupIsDefault && (!nested[i] || bits < widestPrivate)) {

@@ -19,15 +19,14 @@ import (
 //	between other networks everything if the host forwarded already; otherwise only packets from or to a network that
 //	                       the host itself makes, for containers, virtual machines or a tunnel
 
-// guestLinkKinds are the kinds of links that lead to guest networks: those that the host creates for containers, virtual
-// machines or a tunnel. VLANs, bonds and the like count as hardware, and are not listed.
+// guestLinkKinds are the interface types of guest networks, which are networks that the host creates for containers,
+// virtual machines or VPN tunnels. VLANs and bonds count as physical networks.
 var guestLinkKinds = []string{"bridge", "tun", "wireguard", "ovpn"}
 
 const guestKindsSet = "guest-kinds"
 
 // setTables writes the host's nftables table for each IP family. The tables filter forwarded packets, and masquerade
-// cluster traffic that leaves the machine. Their comments record the host's original sysctls; see originalSysctls.
-// outside is the result of virtualUplinks.
+// cluster traffic that leaves the machine. Each table's comment stores the sysctl values to restore later.
 func (h *host) setTables(before []sysctlChange, outside []string) error {
 	batch := nfnl.NewBatch()
 	for _, b := range h.boundaries {
@@ -48,12 +47,12 @@ func (h *host) setTables(before []sysctlChange, outside []string) error {
 	}
 
 	err := h.commit(batch)
-	// After a failed commit, the tables still list the old addresses.
+	// If the commit failed, keep the flag set, so that the next reconcile writes the new addresses again.
 	h.localAddrsChanged = h.localAddrsChanged && err != nil
 	return err
 }
 
-// hasTables reports whether the host has the table of each family.
+// hasTables reports whether the instance's nftables table exists on the host in every IP family.
 func (h *host) hasTables() (bool, error) {
 	all, err := listIPTables(h.nft)
 	for _, b := range h.boundaries {
@@ -73,15 +72,16 @@ func (b boundary) addFilterChains(t tableBuilder, wasForwarding bool, outside []
 		switch {
 		case p.onlyDNAT:
 			rules = append(rules, allOf(matchDNAT(), accept()))
-		case !p.onlyEstablished && b.hostNode != nil: // the rest of the pod range may be a network of the host
+		// accept only this node's pod CIDR; the host may use the rest of the range
+		case !p.onlyEstablished && b.hostNode != nil:
 			rules = append(rules, trafficMatch{src: b.hostNode.podCIDR}.acceptRule())
 		case !p.onlyEstablished:
 			rules = append(rules, p.acceptRule())
 		}
 	}
 
-	// Without LANAccess, keep other machines away from the nodes and from the host's address on the nodes' LAN.
-	if b.hostNode == nil && !b.lanAccess { // a Host node serves its whole network
+	// Unless LANAccess is set, block other machines from reaching the virtual nodes and the host's address on their LAN.
+	if b.hostNode == nil && !b.lanAccess {
 		rules = append(rules, allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink), drop()))
 		t.setChain("input", "filter", nfnl.Input, 0,
 			allOf(matchEstablished(), accept()),
@@ -110,25 +110,27 @@ func (b boundary) masqueradeRules() []exprs {
 		allOf(matchPrefix(nfnl.SourceOffset(b.HostAddr), nfnl.Equal, b.NodeCIDR),
 			matchLink(nfnl.MetaOIFName, nfnl.NotEqual, b.hostLink),
 			masquerade),
-		// The user's own rules may send connections back into the cluster. Their replies must return through the host.
+		// Masquerade connections that the user's own rules send back into the cluster, so that replies pass the host too.
 		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, b.hostLink), matchLink(nfnl.MetaOIFName, nfnl.Equal, b.hostLink),
 			masquerade),
 	}
 }
 
-// networkIsolationRules accepts packets from or to a guest network, and drops all other packets between the host's networks.
+// networkIsolationRules accepts packets from or to a guest network, and drops all other packets between the host's
+// networks.
 func networkIsolationRules(outside []string) (rules []exprs) {
-	for _, name := range outside { // with br_netfilter, frames within a bridge come here too
+	for _, name := range outside { // with br_netfilter, frames that stay on one bridge also pass the forward hook
 		rules = append(rules, trafficMatch{inLink: name, outLink: name}.acceptRule())
 	}
 
-	// Other instances filter the packets of their own links.
+	// Accept the traffic of other minato instances, which have their own filters.
 	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} {
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaIIFName, prefix), accept()))
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), accept()))
 	}
 
-	// Docker drops traffic to unpublished ports only if Docker itself has enabled forwarding, so do that in its place.
+	// Block forwarded traffic to unpublished ports of Docker containers. Docker normally does this, but only if Docker was
+	// the one to enable forwarding.
 	fromGuest := matchGuestLink(nfnl.MetaIIFName, nfnl.MetaIIFKind, outside)
 	for _, prefix := range dockerBridgePrefixes {
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaIIFName, prefix), fromGuest, accept()))
@@ -146,7 +148,8 @@ func networkIsolationRules(outside []string) (rules []exprs) {
 // dockerBridgePrefixes match the names of Docker's default bridge and of its user-defined networks.
 var dockerBridgePrefixes = []string{"docker", "br-"}
 
-// matchGuestLink matches packets that enter or leave through a guest network. name and kind select the direction.
+// matchGuestLink matches packets that enter or leave through a bridge or tunnel, except those named in outside. Pass
+// the meta keys of either the input or the output interface as name and kind.
 func matchGuestLink(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	for _, link := range outside {
 		match = append(match, matchLink(name, nfnl.NotEqual, link)...)
@@ -154,8 +157,8 @@ func matchGuestLink(name, kind nfnl.MetaKey, outside []string) (match exprs) {
 	return append(match, nfnl.Meta(kind, nfnl.R(0)), nfnl.Lookup(guestKindsSet, nfnl.R(0)))
 }
 
-// virtualUplinks returns the links that lead outside although their kind is one of guestLinkKinds: a bridge with a network
-// card in it, and a bridge or tunnel with the default route.
+// virtualUplinks returns the bridges and tunnels that lead to other machines rather than to local containers or VMs.
+// They have a default route, or a physical network card as a port.
 func virtualUplinks(host *nsHandle) (names []string, err error) {
 	links, err := host.listLinks()
 	if err != nil {
@@ -175,7 +178,7 @@ func virtualUplinks(host *nsHandle) (names []string, err error) {
 	}
 
 	for _, l := range links {
-		if !slices.Contains([]string{"veth", "tun", "dummy"}, linkKind(l)) { // these kinds connect guests to a bridge
+		if !slices.Contains([]string{"veth", "tun", "dummy"}, linkKind(l)) { // any other port is physical
 			outside[l.Attrs().MasterIndex] = true
 		}
 	}

@@ -14,9 +14,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// firewall opens the host's iptables for cluster traffic. Docker and ufw set the policy of FORWARD to DROP. A table of
-// our own cannot overrule that, because every base chain has to accept a packet. So accepting rules are inserted at the
-// top of iptables' own chains, with a comment that identifies them. Other firewalls are left to the user.
+// firewall lets cluster traffic through the host's iptables, where Docker and ufw set the FORWARD policy to DROP. An
+// accept in our own nftables table cannot override a drop in another table. So minato inserts accept rules, marked with
+// a comment, at the top of the iptables chains. It does not touch other firewalls.
 type firewall struct {
 	*nsHandle
 	instance   string
@@ -44,7 +44,7 @@ type allowedChainTraffic struct {
 	traffic []trafficMatch
 }
 
-// allowedTrafficByChain returns an opening for each of iptables' chains that the cluster's packets pass.
+// allowedTrafficByChain returns the iptables chains that need accept rules, each with the traffic to accept.
 func (w firewall) allowedTrafficByChain() (openings []allowedChainTraffic, err error) {
 	for _, b := range w.boundaries {
 		chains, err := w.nft.Chains(b.nftFamily(), filterTable)
@@ -52,7 +52,7 @@ func (w firewall) allowedTrafficByChain() (openings []allowedChainTraffic, err e
 			return nil, err
 		}
 
-		// Prefer Docker's chain for user rules, but only if FORWARD really jumps to it.
+		// Put our rules into DOCKER-USER instead of FORWARD, but only if FORWARD jumps to that chain.
 		forward := forwardChain
 		if hasChain(chains, dockerChain) && hasChain(chains, forwardChain) {
 			rules, err := w.nft.Rules(b.nftFamily(), filterTable, forwardChain)
@@ -67,7 +67,7 @@ func (w firewall) allowedTrafficByChain() (openings []allowedChainTraffic, err e
 		for _, o := range []allowedChainTraffic{{b.nftFamily(), forward, b.forwardedTraffic()},
 			{b.nftFamily(), inputChain, b.inputTraffic()},
 			{b.nftFamily(), outputChain, b.trafficAtHook(nfnl.Output)}} {
-			// Most firewalls let the host send everything, and need no rule for that.
+			// OUTPUT needs accept rules only if its policy is DROP.
 			needed := func(ch nfnl.Chain) bool { return ch.Name == o.chain && (ch.Name != outputChain || ch.PolicyDrop) }
 			if slices.ContainsFunc(chains, needed) {
 				openings = append(openings, o)
@@ -79,13 +79,13 @@ func (w firewall) allowedTrafficByChain() (openings []allowedChainTraffic, err e
 
 func jumpsToDocker(r nfnl.Rule) bool { return r.JumpTarget() == dockerChain }
 
-// allowClusterTraffic inserts accepting rules into the chains of iptables. It returns a notice for each other firewall that may drop
-// the nodes' packets.
+// allowClusterTraffic inserts accepting rules into the chains of iptables. It returns a notice for each other firewall
+// that may drop the nodes' packets.
 func (w firewall) allowClusterTraffic() ([]Notice, error) {
 	if err := w.insertRules(); err != nil {
 		return nil, err
 	}
-	// An error does not keep the cluster from starting. Run tries again, and reports it.
+	// A failure with iptables-legacy must not block startup. Network.Run retries, and reports it.
 	_, _ = w.insertLegacyRules(context.Background(), true)
 	return w.foreignFirewallNotices()
 }
@@ -121,8 +121,8 @@ func (w firewall) insertRules() error {
 	return nil
 }
 
-// repairRules inserts our rules again if a chain has too few or too many. It does not move them above a rule that the
-// user has inserted, because that would disable the user's rule.
+// repairRules reinserts our accept rules if a chain has the wrong number of them. It ignores their position, so that a
+// rule that the user has inserted above ours stays in effect.
 func (w firewall) repairRules() error {
 	openings, err := w.allowedTrafficByChain()
 	if err != nil {
@@ -166,8 +166,8 @@ func (w firewall) addRuleDeletions(b *nfnl.Batch) error {
 	return nil
 }
 
-// ruleComment returns the comment of a rule. After iptables-restore has rewritten one of our rules, its comment is a
-// match expression with the text in its data (struct xt_comment_info).
+// ruleComment returns the comment of a rule. It also looks for an iptables "comment" match (struct xt_comment_info),
+// because iptables-restore stores comments in that form.
 func ruleComment(r nfnl.Rule) string {
 	for _, e := range r.Exprs {
 		if e.Name == "match" && nfnl.DecodeString(nfnl.Attr(e.Data, unix.NFTA_MATCH_NAME)) == "comment" {
@@ -177,15 +177,15 @@ func ruleComment(r nfnl.Rule) string {
 	return r.Comment
 }
 
-// foreignFirewallNotices returns a notice for each firewall that only the user may change, with the commands that open
-// it for the nodes.
+// foreignFirewallNotices returns a notice for each firewall that minato does not manage, such as firewalld. Each notice
+// has the commands that let the nodes' traffic through.
 func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 	firewalldRejects := false // firewalld needs a notice only while it rejects cluster traffic
 	h := &host{nsHandle: w.nsHandle, instance: w.instance, boundaries: w.boundaries}
 	err = h.forEachBlockingChain(func(_ boundary, ch nfnl.Chain, _ HostProblem) {
 		firewalldRejects = firewalldRejects || isFirewalld(ch.Table)
 	})
-	firewalldRejects = firewalldRejects || err != nil // if the check failed, assume the worst: the rules may be changing
+	firewalldRejects = firewalldRejects || err != nil // if the check failed, show the notice to be safe
 
 	var families []nfnl.Family
 	for _, b := range w.boundaries {
@@ -215,15 +215,14 @@ func (w firewall) foreignFirewallNotices() (notices []Notice, err error) {
 	return append(notices, w.legacyIPTablesNotices()...), nil
 }
 
-// isHarmlessTable reports whether a table is harmless: either minato already opens it, or it filters only its owner's
-// traffic.
+// isHarmlessTable reports whether a table will not block the cluster. That holds for iptables' filter table, where
+// minato inserts accept rules, and for the tables of minato, Docker and Kubernetes, which filter their own traffic.
 func isHarmlessTable(t nfnl.Table) bool {
 	return (t.Family != nfnl.Inet && t.Name == filterTable) || strings.HasPrefix(t.Name, "minato") ||
 		strings.HasPrefix(t.Name, "docker-") || strings.HasPrefix(t.Name, "kube-")
 }
 
-// firewallNotice returns the notice about a table that may drop the nodes' packets. Only the table's owner knows
-// whether it does.
+// firewallNotice warns that a chain of another program may drop the nodes' packets, and says how to accept them.
 func (b boundary) firewallNotice(t nfnl.Table, chain string) Notice {
 	if isFirewalld(t.Name) {
 		return Notice{"firewalld rejects what the nodes forward.", b.firewalldCommands}

@@ -21,8 +21,8 @@ func firewallCmd(changes ...string) (cmds string) {
 	return cmds + "firewall-cmd --reload"
 }
 
-// firewalldOpenCommands returns the commands that open firewalld for the cluster, in all IP families. firewalld accepts
-// translated connections by itself, so the Services of a Host node need nothing more.
+// firewalldOpenCommands returns the commands that let cluster traffic through firewalld, in all IP families. Service
+// traffic to a Host node needs no command, because firewalld accepts DNATed connections anyway.
 func firewalldOpenCommands(c Config) string {
 	link := HostLinkName(c.Name)
 	trust := "--zone=trusted"
@@ -34,7 +34,7 @@ func firewalldOpenCommands(c Config) string {
 	}
 
 	changes := []string{trust + " --add-interface=" + link}
-	if c.LANAccess { // only a policy lets packets pass from one zone to another
+	if c.LANAccess { // firewalld forwards between zones only if a policy allows it
 		policy := "--policy=" + link
 		rules := ""
 		for _, f := range c.Families {
@@ -53,8 +53,8 @@ func firewalldOpenCommands(c Config) string {
 	return firewallCmd(changes...)
 }
 
-// firewalldZoneFlag returns the --zone flag for the zone whose chains an incoming packet has passed. If that is ambiguous, it
-// returns "", which selects the default zone.
+// firewalldZoneFlag returns the --zone flag for firewall-cmd, taking the zone from the names of the chains that a
+// packet has traversed. It returns "", meaning the default zone, unless exactly one zone appears.
 func firewalldZoneFlag(passed map[string]ruleeval.Outcome) (flag string) {
 	for chain := range passed {
 		rest, incoming := strings.CutPrefix(chain, "filter_IN_")

@@ -15,19 +15,19 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Docker, Podman, libvirt and VPN servers turn forwarding on only when they start. If minato has turned it on before,
-// they change nothing, and they would lose their network when minato turns it off. So if such a guest network has
-// appeared in the meantime, forwarding stays on, and a guard table keeps the host's other networks apart. The guard
-// also records the host's original state, for the next Up or Delete.
+// Docker, Podman, libvirt and VPN servers need IP forwarding, but enable it only when they start. If one of them
+// started while minato was running, turning forwarding off would cut off its "guest network". So Delete then leaves
+// forwarding on, and installs a "guard table": an nftables table that keeps the host from routing between its other
+// networks. The table also stores the original sysctls, for the next Up or Delete.
 
 const (
-	// forwardingGuardTable has the prefix of an instance's table, so that earlier releases take it for a running instance and leave
-	// forwarding on. The name cannot collide, because instance names have no underscore.
+	// forwardingGuardTable starts with "minato-", so that older releases mistake it for the table of a running instance
+	// and leave forwarding on. No real instance can have this name, because of the underscore.
 	forwardingGuardTable = "minato-ip_forward"
 
-	// This set and this chain store the stateBeforeForwarding in the guard table. The table's comment is too short for that.
+	// The guard table stores stateBeforeForwarding in a set and a chain, because it does not fit into the table's comment.
 	originalGuestLinksSet = "earlier-links"
-	sysctlsChain          = "original-sysctls" // has no hook; each rule has a parameter in its comment
+	sysctlsChain          = "original-sysctls" // never sees packets; each rule's comment holds one sysctl
 )
 
 // stateBeforeForwarding is how the host was set up in one IP family, before minato turned forwarding on.
@@ -36,17 +36,17 @@ type stateBeforeForwarding struct {
 	guestLinks []string // see journal.GuestLinks
 }
 
-// guestNetwork is a network that the host itself makes, for containers, virtual machines or a tunnel.
+// guestNetwork is a bridge or tunnel on the host that serves containers, virtual machines or a VPN, such as docker0.
 type guestNetwork struct {
 	name  string
-	ports []string // of a bridge
+	ports []string // the interfaces attached to it, if it is a bridge
 	addrs []netip.Prefix
 }
 
 // links returns the names of the network's link and of its ports.
 func (g guestNetwork) links() []string { return append([]string{g.name}, g.ports...) }
 
-// guestNetworks lists the guest networks that are up and have an address. outside holds the names from virtualUplinks.
+// guestNetworks lists the bridges and tunnels that are up and have an address, except those named in outside.
 func guestNetworks(host *nsHandle, outside []string) ([]guestNetwork, error) {
 	links, err := host.listLinks()
 	if err != nil {
@@ -90,7 +90,7 @@ func guestLinks(host *nsHandle, outside []string) (names []string, err error) {
 	return names, err
 }
 
-// guestsInFamily returns the guest networks that have an address of a family, and the names from virtualUplinks.
+// guestsInFamily returns the guest networks that have an address in the IP family. It also returns virtualUplinks.
 func (f forwarding) guestsInFamily(ipv6 bool) (guests []guestNetwork, outside []string, err error) {
 	if outside, err = virtualUplinks(f.nsHandle); err != nil {
 		return nil, nil, err
@@ -102,8 +102,8 @@ func (f forwarding) guestsInFamily(ipv6 bool) (guests []guestNetwork, outside []
 	return guests, outside, err
 }
 
-// guestsNeedingForwarding returns the guest networks that may rely on minato's forwarding: those that are new, or that have a new
-// port. The others have worked without forwarding.
+// guestsNeedingForwarding returns the guest networks that appeared, or gained a bridge port, after minato enabled
+// forwarding. The other networks have worked without forwarding before.
 func guestsNeedingForwarding(guests []guestNetwork, original stateBeforeForwarding) (later []guestNetwork) {
 	isNew := func(link string) bool { return !slices.Contains(original.guestLinks, link) }
 	for _, guest := range guests {
@@ -144,13 +144,15 @@ func (o stateBeforeForwarding) addToTable(t tableBuilder) {
 	}
 }
 
-// readGuardTable returns the state that the guard of a family has recorded, if there is a guard.
+// readGuardTable returns the host's original state as stored in the guard table, if that table exists.
 func (f forwarding) readGuardTable(ipv6 bool) (original stateBeforeForwarding, found bool, err error) {
 	tables, err := f.nft.Tables(tableFamily(ipv6))
 	if err != nil {
 		return original, false, err
 	}
-	if !slices.ContainsFunc(tables, func(t nfnl.Table) bool { return t.Name == forwardingGuardTable && !f.isSavedCopy(t) }) {
+	if !slices.ContainsFunc(tables, func(t nfnl.Table) bool {
+		return t.Name == forwardingGuardTable && !f.isSavedCopy(t)
+	}) {
 		return original, false, nil
 	}
 
@@ -177,8 +179,8 @@ func (f forwarding) deleteGuardTable(ipv6 bool) error {
 	return f.commit(batch)
 }
 
-// takeOverGuardTable replaces the guard table of a family with the instance's journal and filter. It must run after the filter
-// is in place, and before the instance enables forwarding.
+// takeOverGuardTable moves the state from a guard table left by an earlier Delete into the journal, and deletes the
+// table. Call it after installing the instance's own packet filter, and before enabling forwarding.
 func (f forwarding) takeOverGuardTable(j *journal, ipv6 bool) error {
 	original, found, err := f.readGuardTable(ipv6)
 	if err != nil || !found || len(sysctlsInFamily(j.Sysctls, ipv6)) == 0 {
@@ -190,7 +192,7 @@ func (f forwarding) takeOverGuardTable(j *journal, ipv6 bool) error {
 		return err
 	}
 
-	if on { // otherwise the user has turned it off, and the guard is outdated
+	if on { // if the user has turned forwarding off since, the stored list of guest links is outdated
 		if err := j.record(func() { j.GuestLinks = original.guestLinks }); err != nil {
 			return err
 		}
@@ -210,12 +212,13 @@ func forwardingKeptOnNotice(ipv6 bool, dependents []guestNetwork, original state
 		Problem: fmt.Sprintf("%s forwarding stays on, because %s may need it. The nftables table %s keeps this machine "+
 			"from routing between its other networks. To turn forwarding off, also for %[2]s", family.MetricLabel(),
 			joinGuestNames(dependents), forwardingGuardTable),
-		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "), family, forwardingGuardTable),
+		Command: fmt.Sprintf("sysctl -e %s && nft delete table %s %s", strings.Join(settings, " "),
+			family, forwardingGuardTable),
 	}
 }
 
-// forwardingOffNotice tells the user that forwarding is off again. It names the guest networks that existed before, because their
-// programs may have restarted since and now rely on forwarding.
+// forwardingOffNotice tells the user that forwarding is off again. It names the guest networks that existed before,
+// because their programs may have restarted since and now rely on forwarding.
 func forwardingOffNotice(ipv6 bool, guests []guestNetwork) *Notice {
 	if len(guests) == 0 {
 		return nil

@@ -33,7 +33,7 @@ func forwardingSysctlName(ipv6 bool) string {
 	return ipv4ForwardingSysctl
 }
 
-// sysctlsInFamily returns the changes of one family.
+// sysctlsInFamily returns the changes to the IPv4 sysctls, or to the IPv6 sysctls.
 func sysctlsInFamily(changes []sysctlChange, ipv6 bool) []sysctlChange {
 	return slices.DeleteFunc(slices.Clone(changes), func(s sysctlChange) bool {
 		return sysctlFamilyPrefix(s.Name) != sysctlFamilyPrefix(forwardingSysctlName(ipv6))
@@ -49,8 +49,8 @@ func (f forwarding) isOn(ipv6 bool) (on bool, err error) {
 	return on, err
 }
 
-// recordOriginalState writes the host's original state into the journal, unless an earlier Up has done so. If the host
-// forwards without minato, no sysctls are recorded. outside holds the names from virtualUplinks.
+// recordOriginalState saves the host's forwarding sysctls and guest networks in the journal, unless they are there
+// already. It saves no sysctls if forwarding was on before minato started.
 func (f forwarding) recordOriginalState(j *journal, boundaries []boundary, outside []string) error {
 	if len(j.Sysctls) > 0 {
 		return nil
@@ -76,8 +76,8 @@ func (f forwarding) recordOriginalState(j *journal, boundaries []boundary, outsi
 	})
 }
 
-// originalSysctls returns the parameters of a family that have to be restored later. If minato has turned forwarding on
-// already, they are in the comment of another instance's table, or in the guard.
+// originalSysctls returns the values that the forwarding sysctls had before any minato instance changed them. If they
+// were changed already, it reads them from another instance's table comment, or from the guard table.
 func (f forwarding) originalSysctls(ipv6 bool) (before []sysctlChange, err error) {
 	others, err := f.otherInstanceTables(ipv6)
 	if err != nil {
@@ -117,7 +117,7 @@ func forwardingSysctls(boundaries []boundary, before []sysctlChange) (sysctls []
 	return sysctls
 }
 
-// otherInstanceTables lists the tables of other instances on this host, in one family.
+// otherInstanceTables lists the nftables tables of other minato instances on this host, in one IP family.
 func (f forwarding) otherInstanceTables(ipv6 bool) ([]nfnl.Table, error) {
 	own := []string{TableName(f.instance), hostPortTableName(f.instance), EgressTable, forwardingGuardTable}
 	all, err := f.nft.Tables(tableFamily(ipv6))
@@ -126,13 +126,12 @@ func (f forwarding) otherInstanceTables(ipv6 bool) ([]nfnl.Table, error) {
 	}), err
 }
 
-// snapshotForwardingSysctls returns the sysctls to restore after a family's forwarding was turned on, with their current values
-// in the calling thread's namespace. It returns nil if forwarding is on already. It skips ownLink, which will be
-// deleted.
+// snapshotForwardingSysctls reads the sysctls that must be restored after minato has enabled forwarding. It returns nil
+// if forwarding is already on. It reads the calling thread's namespace, and skips ownLink, which Delete removes.
 //
-// Turning forwarding off resets the forwarding of every link to 0 and, for IPv4, accept_redirects of "all" to 1
-// (inet_forward_change in net/ipv4/devinet.c, dev_forward_change in net/ipv6/addrconf.c). So these are recorded too if
-// they have other values.
+// Turning forwarding off also resets every link's forwarding to 0, and IPv4's all/accept_redirects to 1
+// (inet_forward_change in net/ipv4/devinet.c, dev_forward_change in net/ipv6/addrconf.c). So the snapshot includes
+// those sysctls if they have other values.
 func snapshotForwardingSysctls(ipv6 bool, ownLink string) ([]sysctlChange, error) {
 	forwarding := ipv4ForwardingSysctl
 	conf := "net/ipv4/conf/"
@@ -167,7 +166,7 @@ func snapshotForwardingSysctls(ipv6 bool, ownLink string) ([]sysctlChange, error
 		if link == ownLink {
 			continue
 		}
-		// For IPv6, "all" is the main switch, which is recorded above.
+		// Skip IPv6's all/forwarding: it is the global switch, and already the first entry.
 		if link != "all" || !ipv6 {
 			record(link, "forwarding", "0", "")
 		}
@@ -181,8 +180,8 @@ func snapshotForwardingSysctls(ipv6 bool, ownLink string) ([]sysctlChange, error
 	return before, nil
 }
 
-// restore restores the original parameters of both families, unless something still needs forwarding. The notices are
-// about guest networks.
+// restore restores the IPv4 and IPv6 forwarding sysctls, unless something still needs forwarding. The notices tell the
+// user how this affects networks such as Docker's.
 func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 	for _, ipv6 := range []bool{false, true} {
 		notice, err := f.restoreFamily(j, ipv6)
@@ -196,10 +195,10 @@ func (f forwarding) restore(j *journal) (notices []Notice, err error) {
 	return notices, nil
 }
 
-// restoreFamily restores the forwarding sysctls of one family, unless another instance or a new guest network needs
-// forwarding. For a guest network, it leaves a guard table behind. The notice may be nil.
+// restoreFamily restores the forwarding sysctls of one IP family. It leaves forwarding on if another instance needs it,
+// or if a network such as Docker's has appeared since minato enabled it. The notice may be nil.
 func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
-	// Prefer the guard's record: it is older than the journal, or was written for an older instance.
+	// If a guard table exists, prefer the original state stored in it. It was recorded earlier than the journal's.
 	original, guarded, err := f.readGuardTable(ipv6)
 	if err != nil {
 		return nil, err
@@ -221,10 +220,11 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 		return nil, err
 	}
 	if !on {
-		guests = nil // the user has turned it off
+		guests = nil // the user has turned forwarding off, so no guest network relies on it
 	}
 
-	// Write the guard even if another instance remains. A younger instance cannot tell that a guest network is new.
+	// Write the guard table even if another instance keeps running. If that instance started after the guest network, it
+	// would not know that the network needs forwarding.
 	dependents := guestsNeedingForwarding(guests, original)
 	if len(dependents) > 0 {
 		if err := f.writeGuardTable(ipv6, original, outside); err != nil {
@@ -250,8 +250,8 @@ func (f forwarding) restoreFamily(j *journal, ipv6 bool) (*Notice, error) {
 	return forwardingOffNotice(ipv6, guests), err
 }
 
-// restoreSysctls restores sysctls in the namespace of the calling thread, except those that someone has changed since.
-// If forwarding itself was changed, it stops there, because the remaining sysctls depend on it.
+// restoreSysctls restores the old values in the calling thread's namespace. It skips a sysctl that someone changed
+// after minato set it. If that is the global forwarding switch, it skips the remaining sysctls too, which depend on it.
 func restoreSysctls(changes []sysctlChange) error {
 	for _, s := range changes {
 		now, err := readSysctl(s.Name)
@@ -274,5 +274,5 @@ func restoreSysctls(changes []sysctlChange) error {
 	return nil
 }
 
-// sysctlFamilyPrefix returns the part of a parameter's name that tells its family: net/ipv4 or net/ipv6.
+// sysctlFamilyPrefix returns the start of a sysctl's name: "net/ipv4" or "net/ipv6".
 func sysctlFamilyPrefix(name string) string { return name[:min(len(name), len("net/ipv4"))] }

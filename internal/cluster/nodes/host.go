@@ -23,9 +23,9 @@ type host struct {
 	// After Up, only the reconciler uses the following fields.
 	originalSysctls   []sysctlChange // the values before minato enabled forwarding
 	journal           *journal
-	tablesFingerprint string   // of the rules, as repairTables last wrote them
-	localAddrsChanged bool     // the tables list outdated addresses
-	uplinks           []string // the virtualUplinks that the tables were written for
+	tablesFingerprint string   // the serialized rules, as repairTables last wrote them
+	localAddrsChanged bool     // the tables need a rewrite with the new addresses
+	uplinks           []string // virtualUplinks at the time the tables were last written
 }
 
 func openHost(c Config) (*host, error) {
@@ -39,7 +39,8 @@ func openHost(c Config) (*host, error) {
 func (h *host) forwarding() forwarding { return forwarding{h.nsHandle, h.instance} }
 func (h *host) firewall() firewall     { return firewall{h.nsHandle, h.instance, h.boundaries} }
 
-// installFilter creates the host's tables. Their filter must exist before the host forwards.
+// installFilter creates the host's nftables tables. Call it before enabling forwarding, so that the host never forwards
+// without a packet filter.
 func (h *host) installFilter(j *journal) (err error) {
 	h.journal = j
 	if h.uplinks, err = virtualUplinks(h.nsHandle); err != nil {
@@ -57,7 +58,7 @@ func (h *host) installFilter(j *journal) (err error) {
 		return fmt.Errorf("this machine does not forward for the cluster, because strangers cannot be kept out: %w", err)
 	}
 
-	// The filter is in place now, so it can replace a guard table that an earlier Delete has left.
+	// An earlier Delete may have left a guard table to filter forwarded packets. Our own filter now replaces it.
 	for _, b := range h.boundaries {
 		if err := h.forwarding().takeOverGuardTable(j, b.isIPv6()); err != nil {
 			return err
@@ -66,7 +67,7 @@ func (h *host) installFilter(j *journal) (err error) {
 	return nil
 }
 
-// connectToLAN creates the host's link into the LAN.
+// connectToLAN connects the host to the nodes' bridge with a veth pair, and assigns the host's addresses.
 func (h *host) connectToLAN(ctx context.Context, l *lan) error {
 	name := HostLinkName(h.instance)
 	existing, err := h.findLink(name)
@@ -78,7 +79,8 @@ func (h *host) connectToLAN(ctx context.Context, l *lan) error {
 	if err != nil {
 		return err
 	}
-	// An unmarked link belongs to someone else, unless our bridge has its peer: then a crash has left it unmarked.
+	// Refuse to reuse an interface that lacks our alias. But if our bridge has a port for the host, the interface is ours,
+	// and minato crashed before it set the alias.
 	if existing != nil && existing.Attrs().Alias != ownerMark(h.instance) && port == nil {
 		return fmt.Errorf("link %s does not belong to instance %s; remove it, or choose another --name", name, h.instance)
 	}
@@ -121,7 +123,6 @@ func (h *host) connectToLAN(ctx context.Context, l *lan) error {
 	return err
 }
 
-// setHostNodeRoutes sets the routes of a Host node.
 func (h *host) setHostNodeRoutes() error {
 	var routes []netlink.Route
 	for _, b := range h.boundaries {
@@ -146,16 +147,16 @@ func routeMetric(instance string) int {
 	return 1_000_000 + int(crc32.ChecksumIEEE([]byte(instance))%1_000_000)
 }
 
-// hostNodeRouteMetric is the metric of the routes of a Host node. It is lower than that of other instances, whose
-// unreachable routes would otherwise hide its Services.
+// hostNodeRouteMetric is the route metric of an instance whose node is the host. It is lower than any routeMetric, so
+// that another instance's unreachable routes for the same range cannot override the routes to Services.
 func hostNodeRouteMetric(instance string) int { return routeMetric(instance) - 999_999 }
 
 func (h *host) isOwnRoute(r netlink.Route) bool {
 	return r.Priority == routeMetric(h.instance) || r.Priority == hostNodeRouteMetric(h.instance)
 }
 
-// restore undoes everything, even if Up has stopped halfway. The filter is deleted last, and stays if the forwarding
-// parameters cannot be restored.
+// restore undoes all changes to the host, even after an incomplete Up. It keeps the packet filter if it cannot restore
+// the forwarding sysctls.
 func (h *host) restore(j *journal) ([]Notice, error) {
 	err := errors.Join(h.deleteLinks(), h.removeDataPath(j), h.firewall().removeRules(), h.setRoutes(nil, h.isOwnRoute),
 		h.removeIPRules())
@@ -166,8 +167,7 @@ func (h *host) restore(j *journal) ([]Notice, error) {
 	return notices, errors.Join(err, h.deleteTables(TableName(h.instance)))
 }
 
-// deleteLinks deletes the links that carry the instance's mark: the one into the LAN, and with a Host node those of its
-// pods.
+// deleteLinks deletes the instance's interfaces on the host, which it recognizes by their alias.
 func (h *host) deleteLinks() error {
 	links, err := h.listLinks()
 	for _, l := range links {
@@ -199,7 +199,6 @@ func (n *Network) repairRoutes() error {
 	return err
 }
 
-// repairHostPorts restores the port mappings of a Host node.
 func (n *Network) repairHostPorts() (err error) {
 	for _, node := range n.nodes {
 		if node.IsHost {
@@ -249,7 +248,8 @@ func (h *host) repairTables() error {
 	return err
 }
 
-// readTablesFingerprint summarizes the rules in the host's tables, to detect changes. It is empty for a saved copy.
+// readTablesFingerprint serializes the rules in the host's tables, to detect changes. It returns "" if a table was
+// loaded from a saved ruleset instead of written by minato.
 func (h *host) readTablesFingerprint() (all string, err error) {
 	for _, b := range h.boundaries {
 		rules, err := h.nft.Rules(b.nftFamily(), TableName(h.instance), "")

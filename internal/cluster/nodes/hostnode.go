@@ -14,21 +14,20 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// A Host node shares its namespace with all programs of the machine, and the namespace outlives the instance. So the
-// journal records what the data path adds there, and Delete removes it. Up refuses a machine that is already a node of
-// another cluster.
+// A Host node runs in the machine's own network namespace, which Delete cannot simply remove. So the journal records
+// the tables and addresses that the node adds, and Delete removes them one by one.
 
 // ErrOtherCluster says that the machine is a node of another cluster.
 var ErrOtherCluster = errors.New("this machine is already a Kubernetes node")
 
-// These names show that kube-proxy runs on the machine. Two dataplanes would translate the same packets.
+// Any of these objects shows that kube-proxy runs on the machine. It would DNAT the same packets as minato.
 const (
 	kubeProxyTable = "kube-proxy"    // in nftables mode
 	kubeProxyChain = "KUBE-SERVICES" // in iptables mode, in the table nat
 	kubeProxyLink  = "kube-ipvs0"    // in ipvs mode
 )
 
-// checkOtherCluster returns an error if another data path serves this machine.
+// checkOtherCluster returns an error if kube-proxy or another minato process already handles Services on this machine.
 func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 	const stop = "stop that cluster first (k3s: `k3s-killall.sh`, kubeadm: `kubeadm reset`), or leave out --host"
 	link, err := h.findLink(kubeProxyLink)
@@ -48,7 +47,7 @@ func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 		switch {
 		case t.Name == kubeProxyTable:
 			return fmt.Errorf("%w: kube-proxy has the nftables table %s %s; %s", ErrOtherCluster, t.Family, t.Name, stop)
-		// A table with our data path's name that our journal does not list belongs to another minato process.
+		// The table has the name that we use, but is missing from our journal, so another minato process created it.
 		case slices.Contains(own.Tables, t.Name) && !slices.Contains(j.DataPath.Tables, t.Name):
 			return fmt.Errorf(
 				"%w: minato-agent or another instance with --host has the nftables table %s %s; stop that one first, or leave out --host",
@@ -68,7 +67,7 @@ func (h *host) checkOtherCluster(own DataPath, j *journal) error {
 	return nil
 }
 
-// setConntrack sets the connection tracking parameters that every node has. It records their old values first.
+// setConntrack applies conntrackSysctls to the host, after saving their old values in the journal.
 func (h *host) setConntrack(j *journal) error {
 	var before []sysctlChange
 	err := h.ns.Do(func() error {
@@ -98,8 +97,8 @@ func (h *host) setConntrack(j *journal) error {
 	return h.setSysctls(h.ns, conntrackSysctls)
 }
 
-// removeDataPath removes what the data path of a Host node has added to the host, the port mappings of its pods, and
-// its connection tracking parameters, except those that were changed since.
+// removeDataPath removes a Host node's Service tables, hostPort tables and loopback addresses. It also restores the
+// conntrack sysctls, unless someone else has changed them.
 func (h *host) removeDataPath(j *journal) error {
 	err := h.deleteTables(append([]string{hostPortTableName(h.instance)}, j.DataPath.Tables...)...)
 	for _, a := range j.DataPath.Addrs {

@@ -22,16 +22,12 @@ type PortMapping struct {
 	PodPort  uint16
 }
 
-// Each node has a table of its port mappings, which is their only lasting record. The comment of an element is the name
-// of the pod's link. A Service with the same port wins over a mapping, because its chains come first.
-//
-//	ports: address . protocol . port -> address . port of the pod
-//	own  : address . address           a pod's address twice: the pod connects to itself through a port of the node
-//	sources: link . address             of each pod; see checksPodSources
+// The sets of a node's hostPort table. They are the only persistent record of the mappings, so each element has the
+// name of its pod's veth as a comment. If a Service uses the same port, the Service wins: its chains run first.
 const (
-	podSourcesSet = "sources"
-	hostPortsSet  = "ports"
-	hairpinSet    = "own"
+	podSourcesSet = "sources" // veth . pod IP: valid source addresses; see checksPodSources
+	hostPortsSet  = "ports"   // host IP . protocol . port -> pod IP . port
+	hairpinSet    = "own"     // pod IP . pod IP: matches a pod that connects to its own hostPort
 )
 
 func hostPortTableName(instance string) string { return TableName(instance) + "-ports" }
@@ -39,22 +35,22 @@ func hostPortTableName(instance string) string { return TableName(instance) + "-
 // hostPortTables manages a node's hostPort tables, one for each IP family.
 type hostPortTables struct {
 	*nsHandle
-	tableName   string       // the name of the tables
+	tableName   string
 	nodeAddrs   []netip.Addr // the node's address in each family
 	tablesExist bool         // false until there is something to store in them
-	// knownElements has the elements of each family's table by set, to restore them after a firewall has deleted the
-	// table.
+	// knownElements caches each table's elements by set name, to restore them if a firewall deletes the table.
 	knownElements [2]map[string][]nfnl.Element
-	localAddrs    [2]localAddrMatcher // as used in each family's rules
-	fingerprints  [2]string           // of each family's rules, after the last repair
+	localAddrs    [2]localAddrMatcher // per IP family: the addresses that the current rules match
+	fingerprints  [2]string           // per IP family: rulesFingerprint after the last repair
 }
 
 func (m *hostPortTables) table(i int) hostPortTable {
-	return hostPortTable{nfnl.Table{Family: nfnl.FamilyOf(m.nodeAddrs[i]), Name: m.tableName}, m.nodeAddrs[i], m.localAddrs[i]}
+	table := nfnl.Table{Family: nfnl.FamilyOf(m.nodeAddrs[i]), Name: m.tableName}
+	return hostPortTable{table, m.nodeAddrs[i], m.localAddrs[i]}
 }
 
-// setMappings replaces the mappings of the pod behind a link. The pod has one address in each family, or none if it
-// is gone. The caller holds the node's mutex.
+// setMappings replaces the hostPorts of the pod whose veth is named link. pod holds the pod's addresses, and is empty
+// if the pod was removed. The caller must hold the node's mutex.
 func (m *hostPortTables) setMappings(link string, pod []netip.Prefix, ports []PortMapping) error {
 	if len(ports) == 0 && !m.tablesExist {
 		return nil
@@ -65,7 +61,7 @@ func (m *hostPortTables) setMappings(link string, pod []netip.Prefix, ports []Po
 	}
 
 	b := nfnl.NewBatch()
-	// changed collects the new and the old ports of the link, whose conntrack entries become stale.
+	// Conntrack entries become stale for both the new and the old ports, so collect them all.
 	changed := slices.Clone(ports)
 	next := m.knownElements
 	for i := range m.nodeAddrs {
@@ -89,9 +85,9 @@ func (m *hostPortTables) setMappings(link string, pod []netip.Prefix, ports []Po
 	return m.deleteStaleFlows(changed)
 }
 
-// repair rewrites outdated rules, restores the lost mappings of pods that still exist, and refreshes knownElements. It
-// keeps unknown mappings, because the previous process may have added them while it was being replaced. The caller
-// holds the node's mutex.
+// repair rewrites outdated rules, and restores lost hostPorts of pods that still exist. It keeps hostPorts that it does
+// not know, because the old minato process may have added them during a handover. The caller must hold the node's
+// mutex.
 func (m *hostPortTables) repair() error {
 	b := nfnl.NewBatch()
 	next := m.knownElements
@@ -120,7 +116,7 @@ func (m *hostPortTables) repair() error {
 			rewritten = append(rewritten, i)
 		}
 
-		// Add the known elements that the kernel has lost. An element's comment names its pod's link, which must still exist.
+		// Restore cached elements that are missing from the kernel, if their pod's veth (named in the comment) still exists.
 		for set, elements := range m.knownElements[i] {
 			for _, e := range elements {
 				if slices.ContainsFunc(inKernel[set], func(h nfnl.Element) bool { return slices.Equal(h.Key, e.Key) }) {
@@ -149,7 +145,8 @@ func (m *hostPortTables) repair() error {
 	m.localAddrs = localAddrs
 	// Fingerprint the rules as the kernel lists them, for the next comparison.
 	for _, i := range rewritten {
-		rules, _ := m.nft.Rules(m.table(i).Family, m.tableName, "") // after an error, the next repair writes them again
+		// on error, the fingerprint mismatch causes another rewrite
+		rules, _ := m.nft.Rules(m.table(i).Family, m.tableName, "")
 		m.fingerprints[i] = rulesFingerprint(rules)
 	}
 	return m.deleteStaleFlows(restored)
@@ -192,14 +189,14 @@ func (m *hostPortTables) loadExisting() error {
 	return m.repair()
 }
 
-// hostPortTable is the table of one family.
+// hostPortTable is a node's nftables table for hostPorts, in one IP family.
 type hostPortTable struct {
 	nfnl.Table
 	nodeAddr   netip.Addr
 	localAddrs localAddrMatcher
 }
 
-// readElements returns the elements in the kernel by set; none if the table does not exist.
+// readElements reads the table's elements from the kernel, keyed by set name. A missing table has no elements.
 func (t hostPortTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element, error) {
 	elements := make(map[string][]nfnl.Element)
 	for _, set := range []string{hostPortsSet, hairpinSet, podSourcesSet} {
@@ -217,7 +214,7 @@ func (t hostPortTable) readElements(conn *nfnl.Conn) (map[string][]nfnl.Element,
 	return elements, nil
 }
 
-// mappingsOfLink returns the node's ports that lead to the pod behind a link.
+// mappingsOfLink returns the hostPorts of the pod whose veth is named link.
 func (t hostPortTable) mappingsOfLink(old map[string][]nfnl.Element, link string) (mappings []PortMapping) {
 	for _, e := range old[hostPortsSet] {
 		after := e.Key[t.nodeAddr.BitLen()/8:] // protocol and port; see portKey
@@ -228,8 +225,8 @@ func (t hostPortTable) mappingsOfLink(old map[string][]nfnl.Element, link string
 	return mappings
 }
 
-// replaceMappings deletes the old mappings of a link, and those of other links with the same ports and addresses. Then
-// it adds the new mappings. It returns the elements that the table has afterwards.
+// replaceMappings adds commands to b that replace the hostPorts of the pod whose veth is named link. They also remove
+// other pods' mappings for the same ports. The result is the table's elements after the commit.
 func (t hostPortTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Element, link string, pod netip.Addr,
 	ports []PortMapping) map[string][]nfnl.Element {
 	next := map[string][]nfnl.Element{}
@@ -239,7 +236,11 @@ func (t hostPortTable) replaceMappings(b *nfnl.Batch, old map[string][]nfnl.Elem
 			key := portKey(addr, p.Protocol, p.HostPort)
 			// The value is the pod's address and port, padded to 4 bytes.
 			target := append(pod.AsSlice(), binary.BigEndian.AppendUint16(nil, p.PodPort)...)
-			wanted[hostPortsSet] = append(wanted[hostPortsSet], nfnl.Element{Key: key, Data: append(target, 0, 0), Comment: link})
+			wanted[hostPortsSet] = append(wanted[hostPortsSet], nfnl.Element{
+				Key:     key,
+				Data:    append(target, 0, 0),
+				Comment: link,
+			})
 		}
 	}
 
@@ -313,15 +314,16 @@ func (t hostPortTable) addRules(b *nfnl.Batch) {
 	})
 
 	tbl.addSet(nfnl.Set{Name: hairpinSet, KeyType: nfnl.Concat(kind, kind), KeyLen: 2 * addrLen})
-	// The lookup key fills the first registers: address, protocol, port. The pod's address and port follow, from target
-	// on.
+	// The lookup key (host IP, protocol, port) occupies the first registers. The result (pod IP, port) goes right after
+	// it.
 	target := nfnl.R(addrRegisters + 2)
 
 	// DNAT packets to a mapped port, but only for local addresses: a hostIP may belong to another machine.
 	toPod := t.localAddrs.rules(exprs{
 		nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), addrLen, nfnl.R(0)),
 		nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(addrRegisters)), nfnl.Payload(nfnl.TransportHeader, 2, 2, nfnl.R(addrRegisters+1)),
-		nfnl.LookupMap(hostPortsSet, nfnl.R(0), target), nfnl.Counter(), nfnl.DNAT(t.Family, target, nfnl.R(2*addrRegisters+2)),
+		nfnl.LookupMap(hostPortsSet, nfnl.R(0), target), nfnl.Counter(),
+		nfnl.DNAT(t.Family, target, nfnl.R(2*addrRegisters+2)),
 	})
 
 	tbl.setChain("prerouting", "nat", nfnl.Prerouting, hostPortPriority, toPod...)
@@ -336,14 +338,13 @@ func (t hostPortTable) addRules(b *nfnl.Batch) {
 	}
 
 	rules := []exprs{allOf(toItself, asNode)}
-	// The guard chain drops packets with a spoofed source, and packets to 127.0.0.0/8 that do not come from lo.
 	guard := t.antiSpoofingRules(tbl)
 	if addr.Is4() {
 		loopback := netip.PrefixFrom(loopback4, 8)
 		fromLoopback := allOf(matchPrefix(nfnl.SourceOffset(addr), nfnl.Equal, loopback),
 			matchLink(nfnl.MetaOIFName, nfnl.NotEqual, "lo"))
 		rules = append(rules, allOf(fromLoopback, asNode))
-		// A link with route_localnet would also accept packets to loopback addresses (CVE-2020-8558).
+		// Drop packets to 127.0.0.0/8 that arrive from outside. route_localnet would let them in (CVE-2020-8558).
 		guard = append(guard, allOf(matchPrefix(nfnl.DestinationOffset(addr), nfnl.Equal, loopback),
 			matchLink(nfnl.MetaIIFName, nfnl.NotEqual, "lo"), drop()))
 	}

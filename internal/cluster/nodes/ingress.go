@@ -15,7 +15,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// IngressExposure says how other machines reach the Ingresses of a Host node. It is zero while there are none.
+// IngressExposure says how other machines reach the Ingress proxy of a Host node. It is zero if there are no Ingresses.
 type IngressExposure struct {
 	Ports           [2]uint16 // the machine's ports for HTTP and HTTPS
 	HasLoadBalancer bool      // a load balancer address leads to these ports too
@@ -26,14 +26,14 @@ func (n *Network) WatchIngress(current func() IngressExposure) {
 	n.reconciler.ingressChecker.getExposure.Store(&current)
 }
 
-// ingressPortChecker finds the Ingress ports that a firewall blocks. They are ports of the machine itself, so only the
-// user may open them.
+// ingressPortChecker reports Ingress ports that a firewall blocks. minato does not open them itself, because that would
+// expose ports of the user's machine.
 type ingressPortChecker struct {
 	getExposure atomic.Pointer[func() IngressExposure]
 	IngressExposure
 }
 
-// refresh reports whether the Ingress has changed.
+// refresh reloads the IngressExposure, and reports whether it has changed.
 func (in *ingressPortChecker) refresh() bool {
 	before := in.IngressExposure
 	if current := in.getExposure.Load(); current != nil {
@@ -42,7 +42,6 @@ func (in *ingressPortChecker) refresh() bool {
 	return in.IngressExposure != before
 }
 
-// stepFunc returns the reconcile step that checks the ports.
 func (in *ingressPortChecker) stepFunc(h *host) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) (found []HostProblem, err error) {
 		for _, b := range h.boundaries {
@@ -123,9 +122,8 @@ func (in IngressExposure) checkChain(
 	return HostProblem{Broken: allDropped, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
 }
 
-// openPortsCommands returns the commands that open ports of the machine, and advice on making them permanent. names lists
-// the ports as in "80/tcp". visited has the chains that a dropped packet has passed, which reveal ufw or firewalld's
-// zone.
+// openPortsCommands returns the commands that open the ports in names, such as "80/tcp", and advice on making that
+// permanent. It uses visited, the chains that the dropped packet traversed, to detect ufw and the firewalld zone.
 func openPortsCommands(b boundary, ch nfnl.Chain, visited map[string]ruleeval.Outcome, names []string,
 	traffic []trafficMatch) (advice, fix string) {
 	advice = persistenceAdvice(ch)

@@ -15,8 +15,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// iptables-legacy has its own tables, which cannot be read, changed or watched over netlink. While its filter table is
-// in use, minato runs its commands to insert the same rules as for iptables-nft.
+// The tables of iptables-legacy are not accessible over netlink. So if its filter table is in use, minato runs the
+// iptables-legacy binary to insert the same accept rules as for iptables-nft.
 
 const (
 	legacyCheckInterval  = 3 * time.Second
@@ -103,9 +103,11 @@ func (l iptablesLegacy) deleteCommands(rules []string, chain string) (lines []st
 	return lines
 }
 
-// ensureAcceptRules inserts our rules into each chain that has too few or too many, or into all chains with force. It reports the
-// user's rules that drop traffic before ours.
-func (l iptablesLegacy) ensureAcceptRules(ctx context.Context, b boundary, force bool) (found []HostProblem, err error) {
+// ensureAcceptRules reinserts our accept rules into each chain that has the wrong number of them; force reinserts them
+// everywhere. It reports the user's rules that drop cluster traffic before it reaches ours.
+func (l iptablesLegacy) ensureAcceptRules(
+	ctx context.Context, b boundary, force bool,
+) (found []HostProblem, err error) {
 	rules, err := l.listRules(ctx)
 	if err != nil || rules == nil {
 		return nil, err
@@ -119,7 +121,7 @@ func (l iptablesLegacy) ensureAcceptRules(ctx context.Context, b boundary, force
 		if o.chain == outputChain && !slices.Contains(rules, "-P OUTPUT DROP") {
 			continue
 		}
-		// There is one delete command per rule of ours, so equal counts mean that the chain is complete.
+		// deleteOurs has one entry for each of our existing rules. If none is missing, only look for blocking rules.
 		if len(deleteOurs) == len(o.traffic) && !force {
 			found = append(found, l.findBlockingRule(b, o.chain, rules)...)
 			continue
@@ -149,7 +151,7 @@ func (l iptablesLegacy) findBlockingRule(b boundary, chain string, rules []strin
 	}
 
 	cluster := b.trafficAtHook(hook)
-	// Read the chain from the top. Logging rules decide nothing, and OUTPUT is not checked.
+	// Read the chain from the top. Skip LOG rules, which have no verdict, and the OUTPUT chain.
 	for _, r := range rules {
 		rule, ok := strings.CutPrefix(r, "-A "+chain+" ")
 		match, target, _ := strings.Cut(rule, "-j ")
@@ -160,7 +162,7 @@ func (l iptablesLegacy) findBlockingRule(b boundary, chain string, rules []strin
 			break // this rule may accept the traffic, so later ones prove nothing
 		}
 
-		// The rule drops everything, or has exactly the match of our first accepting rule.
+		// Report a drop rule that matches every packet, or exactly the cluster's traffic.
 		if match == "" || match+"-j ACCEPT" == cluster[0].iptablesSyntax() {
 			fix := joinCommands(cluster, l.command()+" -I "+chain+" ", trafficMatch.iptablesSyntax)
 			return []HostProblem{{
@@ -174,7 +176,6 @@ func (l iptablesLegacy) findBlockingRule(b boundary, chain string, rules []strin
 	return nil
 }
 
-// insertLegacyRules opens iptables-legacy in all families.
 func (w firewall) insertLegacyRules(ctx context.Context, force bool) (found []HostProblem, err error) {
 	for _, b := range w.boundaries {
 		some, failed := iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}.ensureAcceptRules(ctx, b, force)
@@ -184,7 +185,6 @@ func (w firewall) insertLegacyRules(ctx context.Context, force bool) (found []Ho
 	return found, err
 }
 
-// removeLegacyRules deletes our rules.
 func (w firewall) removeLegacyRules(ctx context.Context) (err error) {
 	for _, ipv6 := range []bool{false, true} {
 		l := iptablesLegacy{w.nsHandle, w.instance, ipv6}
@@ -194,7 +194,8 @@ func (w firewall) removeLegacyRules(ctx context.Context) (err error) {
 	return err
 }
 
-// legacyIPTablesNotices returns a notice if the filter table is in use, but its command is missing.
+// legacyIPTablesNotices warns if the iptables-legacy filter table is in use, but the binary to edit it is not
+// installed.
 func (w firewall) legacyIPTablesNotices() (all []Notice) {
 	for _, b := range w.boundaries {
 		if l := (iptablesLegacy{w.nsHandle, w.instance, b.isIPv6()}); l.inUse() && !l.isInstalled() {
@@ -205,8 +206,8 @@ func (w firewall) legacyIPTablesNotices() (all []Notice) {
 	return all
 }
 
-// repairLegacyIPTables is the reconcile step for iptables-legacy. It runs less often than the others, because it starts a
-// process.
+// repairLegacyIPTables is the reconcile step for iptables-legacy. It runs less often than the others, because it starts
+// a process.
 func (n *Network) repairLegacyIPTables(ctx context.Context) (found []HostProblem, err error) {
 	last := &n.reconciler.lastLegacyCheck
 	if time.Since(last.checkedAt) >= legacyCheckInterval {
@@ -216,7 +217,6 @@ func (n *Network) repairLegacyIPTables(ctx context.Context) (found []HostProblem
 	return last.problems, last.err
 }
 
-// legacyIPTablesCheck is the result of the last check of iptables-legacy.
 type legacyIPTablesCheck struct {
 	checkedAt time.Time
 	problems  []HostProblem

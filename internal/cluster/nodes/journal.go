@@ -13,18 +13,18 @@ import (
 	"strings"
 )
 
-// journal records the changes of an instance outside its own namespaces. Each change is recorded before it is made, so
-// that Delete can undo it even after a crash. Most links, routes, tables and rules need no record, because they carry a
-// mark.
+// journal is a file that records an instance's changes to the host before they are made, so that Delete can undo them
+// even after a crash. Most links, routes, tables and rules need no record, because their name, alias or comment
+// identifies them as ours.
 //
 // A reboot undoes all recorded changes, so a journal from before the last boot is ignored.
 type journal struct {
 	Boot    string         `json:"boot"`
 	Netns   []string       `json:"netns"`   // paths of namespaces
 	Sysctls []sysctlChange `json:"sysctls"` // in the order in which to restore them
-	// GuestLinks are the links of the guest networks, and their ports, that existed before forwarding was turned on.
+	// GuestLinks names the bridges, bridge ports and tunnels that existed before minato turned forwarding on.
 	GuestLinks []string `json:"guestLinks,omitempty"`
-	// For a Host node, whose namespace outlives the instance:
+	// DataPath and Conntrack are set only if the host itself is the node.
 	DataPath  DataPath       `json:"dataPath,omitzero"`
 	Conntrack []sysctlChange `json:"conntrack,omitempty"`
 
@@ -35,7 +35,7 @@ type journal struct {
 type sysctlChange struct {
 	Name   string `json:"name"`
 	Before string `json:"before"`
-	Ours   string `json:"ours,omitempty"` // empty if it only changes as a consequence of another parameter
+	Ours   string `json:"ours,omitempty"` // the value that minato set; empty if the kernel changes it as a side effect
 }
 
 func openJournal(stateDir string) (*journal, error) {
@@ -60,7 +60,7 @@ func openJournal(stateDir string) (*journal, error) {
 	return j, nil
 }
 
-// record applies a change and writes the journal, unless the change makes no difference.
+// record calls change, which modifies j, and writes the journal to disk if its content has changed.
 func (j *journal) record(change func()) error {
 	before, err := json.MarshalIndent(j, "", "\t")
 	if err != nil {

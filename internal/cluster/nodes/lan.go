@@ -17,8 +17,8 @@ type lan struct {
 	sysctls *sysctlWriter
 }
 
-// createLAN creates or repairs the bridge. It derives the bridge's MAC from addr, which no node has. Without a fixed
-// MAC, a bridge takes the lowest one of its ports, which changes as ports come and go.
+// createLAN creates or repairs the bridge, with a fixed MAC derived from addr, an address that no node has. Otherwise
+// the bridge would take the lowest MAC of its ports, which changes when nodes are added or removed.
 func createLAN(n namespaces, p *sysctlWriter, addr netip.Addr) (*lan, error) {
 	s, err := n.openOrCreate(lanName)
 	if err != nil {
@@ -52,7 +52,7 @@ func (l *lan) ensureBridge(addr netip.Addr) (err error) {
 	if l.bridge == nil {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = bridgeLink
-		snooping := false // with a handful of ports, multicast can go to all of them
+		snooping := false // without snooping, multicast floods all ports; there are only a few
 		if err := l.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return fmt.Errorf("make bridge in %s: %w", l.ns, err)
 		}

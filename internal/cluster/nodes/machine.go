@@ -19,21 +19,21 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// MachineNetwork is an address of this machine and the network around it, in one IP family.
+// MachineNetwork is one IP address of this machine, with its interface and subnet.
 type MachineNetwork struct {
 	Interface string
 	Addr      netip.Prefix // the machine's address, with the network's prefix length
 	Routers   []netip.Addr // known routers in this network
-	// IsVirtual says that the machine itself makes the network, for containers, virtual machines or a VPN.
+	// IsVirtual is true for a network that exists only on this machine, such as Docker's bridge or a VPN's tap device.
 	IsVirtual   bool
 	lowPriority bool // deprecated or link-local: the node may keep such an address, but never picks one
 }
 
-// ErrNoNetwork says that the machine has no address on an Ethernet or wireless link, or several and none to prefer.
+// ErrNoNetwork says that no address can be chosen for the node: the machine has none, or the choice is ambiguous.
 var ErrNoNetwork = errors.New("no network for the node")
 
-// FindMachineNetwork chooses the address of a Host node. At the first start, this is an address of the link with the
-// default route or, without a default route, of the only link with an address.
+// FindMachineNetwork chooses the address of a Host node. At the first start, it uses the interface with the default
+// route. If there is no default route, exactly one interface must have an address.
 func FindMachineNetwork(ns netns.NS, ipv6 bool, p AddrPreference) (MachineNetwork, error) {
 	s, err := openHandle(ns)
 	if err != nil {
@@ -96,8 +96,8 @@ func (s *nsHandle) defaultRoutes(ipv6 bool) (defaults []defaultRoute, err error)
 	return defaults, nil
 }
 
-// readMachineNetConfig reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses can
-// be announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
+// readMachineNetConfig reads the addresses of the machine on Ethernet and wireless links, where load balancer addresses
+// can be announced by ARP or NDP. It skips the links of instances, and temporary or invalid addresses.
 func (s *nsHandle) readMachineNetConfig(ipv6 bool) (m machineNetConfig, err error) {
 	if m.defaultRoutes, err = s.defaultRoutes(ipv6); err != nil {
 		return m, err
@@ -110,7 +110,7 @@ func (s *nsHandle) readMachineNetConfig(ipv6 bool) (m machineNetConfig, err erro
 
 	for _, l := range links {
 		a := l.Attrs()
-		// Only Ethernet and wireless links have a 6-byte MAC. ownerMark("") is the prefix of every instance's mark.
+		// Skip loopback, links that are not Ethernet or wireless (no 6-byte MAC), and links of any minato instance.
 		if a.Flags&net.FlagLoopback != 0 || len(a.HardwareAddr) != 6 || strings.HasPrefix(a.Alias, ownerMark("")) {
 			continue
 		}
@@ -153,8 +153,8 @@ func (s *nsHandle) readMachineNetConfig(ipv6 bool) (m machineNetConfig, err erro
 	return m, nil
 }
 
-// isGuestLink reports whether a link leads to a network that the machine itself makes: a tap device, or a bridge
-// without a network card and without a default route.
+// isGuestLink reports whether a link leads only to local containers, VMs or a VPN. That is true of a tap device, and of
+// a bridge that has neither a physical port nor a default route.
 func isGuestLink(l netlink.Link, links []netlink.Link, defaultRoutes []defaultRoute) bool {
 	a := l.Attrs()
 	switch kind := linkKind(l); {

@@ -16,7 +16,7 @@ import (
 
 type exprs []nfnl.Expr
 
-// matchPrefix matches if the address at an offset of the IP header is in p, or with NotEqual if it is not.
+// matchPrefix tests whether the IP header's address at offset is inside p (op Equal) or outside it (op NotEqual).
 func matchPrefix(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
 	length := p.Addr().BitLen() / 8
 	load := nfnl.Payload(nfnl.NetworkHeader, offset, uint32(length), nfnl.R(0))
@@ -27,8 +27,7 @@ func matchPrefix(offset uint32, op nfnl.CmpOp, p netip.Prefix) exprs {
 	return exprs{load, nfnl.Bitwise(nfnl.R(0), nfnl.R(0), toIPNet(p).Mask, make([]byte, length)), compare}
 }
 
-// matchLink compares the name of a packet's input or output interface. It includes the terminating zero, as iptables
-// does.
+// matchLink compares a packet's input or output interface with name, including the trailing NUL byte as iptables does.
 func matchLink(key nfnl.MetaKey, op nfnl.CmpOp, name string) exprs {
 	return exprs{nfnl.Meta(key, nfnl.R(0)), nfnl.Cmp(op, nfnl.R(0), append([]byte(name), 0))}
 }

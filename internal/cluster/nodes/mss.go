@@ -28,7 +28,7 @@ func (b boundary) clampMSS(t tableBuilder) {
 	store = append(store, u32Attr(unix.NFTA_EXTHDR_OP, unix.NFT_EXTHDR_OP_TCPOPT)...)
 	store = append(store, u32Attr(sourceRegister, uint32(nfnl.R(0)))...)
 
-	// As nft does, swap the bytes: the kernel loads the size in the machine's order.
+	// The kernel loads the MSS in host byte order, so convert it to network byte order, as nft does.
 	swap := append(u32Attr(unix.NFTA_BYTEORDER_SREG, uint32(nfnl.R(0))),
 		u32Attr(unix.NFTA_BYTEORDER_DREG, uint32(nfnl.R(0)))...)
 	swap = append(swap, u32Attr(unix.NFTA_BYTEORDER_OP, unix.NFT_BYTEORDER_HTON)...)

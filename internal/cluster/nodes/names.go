@@ -15,18 +15,17 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// lanName is used like a node's name for the bridge's namespace, so no node may have this name.
+// lanName names the bridge's namespace. Node namespaces are named the same way, so no node may be called "lan".
 const lanName = "lan"
 
-// Names of links inside namespaces of our own.
+// Interface names inside the namespaces of the bridge and the nodes.
 const (
 	bridgeLink     = "br0"
 	hostBridgePort = "host" // the bridge's port towards the host
 	nodeUplink     = "eth0" // a node's link to the LAN
 )
 
-// Prefixes of the names of an instance's links on the host: its link into the LAN and, with a Host node, the links of
-// its pods.
+// Name prefixes of minato's interfaces on the host.
 const (
 	hostLinkPrefix = "minato"
 	podLinkPrefix  = model.PodInterfacePrefix
@@ -48,15 +47,14 @@ func HostLinkName(instance string) string {
 // TableName returns the name of an instance's nftables table on the host.
 func TableName(instance string) string { return "minato-" + instance }
 
-// EgressTable is the name of the table in a node's namespace that translates connections of pods to the outside, so
-// that they come from the node's address.
+// EgressTable names the nftables table that SNATs outgoing pod connections to the node's address.
 const EgressTable = "minato-egress"
 
 func podLinkName(containerID string) string { return podLinkPrefix + hexDigest(containerID, 12) }
 
 func bridgePortName(node string) string { return linkName("p-", node) }
 
-// ownerMark is the alias or comment that marks interfaces and rules as an instance's.
+// ownerMark returns the interface alias or rule comment that identifies an object as belonging to the instance.
 func ownerMark(instance string) string { return "minato " + instance }
 
 func hexDigest(s string, length int) string {
@@ -83,7 +81,7 @@ func hardwareAddr(a netip.Addr) net.HardwareAddr {
 	return net.HardwareAddr{0x0a, 0x59, h[0], h[1], h[2], h[3]}
 }
 
-// podHardwareAddr derives the MAC of a pod's end from the ID of its sandbox.
+// podHardwareAddr derives the MAC of a pod's interface from the ID of its sandbox.
 func podHardwareAddr(containerID string) net.HardwareAddr {
 	h := sha256.Sum256([]byte(containerID))
 	return net.HardwareAddr{0x0a, 0x5a, h[0], h[1], h[2], h[3]}

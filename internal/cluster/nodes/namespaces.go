@@ -16,8 +16,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// namespaces are the network namespaces of an instance. The journal lists them, and the alias of lo in each of them
-// names the instance too.
+// namespaces manages the network namespaces of an instance. A namespace belongs to the instance if the journal lists
+// it, or if its loopback interface has the instance's alias.
 type namespaces struct {
 	instance string
 	*journal
@@ -107,7 +107,7 @@ func isNetns(path string) bool {
 	return unix.Statfs(path, &s) == nil && s.Type == unix.NSFS_MAGIC
 }
 
-// listPaths lists the paths of the namespaces.
+// listPaths returns the mount paths of all namespaces that belong to the instance.
 func (n namespaces) listPaths() ([]string, error) {
 	paths := slices.Clone(n.Netns)
 	found, err := filepath.Glob(NetnsPath(n.instance, "*"))

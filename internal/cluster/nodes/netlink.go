@@ -19,8 +19,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// routeProtocol marks routes as ours, in the host's namespace and in the nodes' (rtm_protocol; 4 to 255 are free
-// for user space, and iproute2's rt_protos does not name this one).
+// routeProtocol is the protocol number (rtm_protocol) that identifies minato's routes. It is unassigned in iproute2's
+// rt_protos.
 const routeProtocol netlink.RouteProtocol = 77
 
 // mtu is the MTU of every link.
@@ -65,7 +65,6 @@ func openHandleWithNFT(ns netns.NS) (*nsHandle, error) {
 	return s, nil
 }
 
-// Close closes the sockets.
 func (s *nsHandle) Close() {
 	s.Handle.Close()
 	if s.nft != nil {
@@ -94,7 +93,6 @@ func (s *nsHandle) findLink(name string) (netlink.Link, error) {
 	return l, nil
 }
 
-// deleteLink deletes a link if it is there.
 func (s *nsHandle) deleteLink(name string) error {
 	l, err := s.findLink(name)
 	if l == nil || err != nil {
@@ -129,13 +127,13 @@ func (s *nsHandle) configureLink(l netlink.Link, mac net.HardwareAddr) error {
 	return nil
 }
 
-// waitLinkReady waits until a link that is up can send, and can receive packets to its addresses. The kernel prepares
-// both in the background, and drops packets until then:
-//   - It activates one end of a pair up to a second late if both ends have the same index (net/core/link_watch.c).
-//     Since Linux 6.8, querying the link activates it at once.
-//   - It adds the route to an IPv6 address some time after the address (addrconf_dad_work of net/ipv6/addrconf.c).
+// waitLinkReady waits until a link that was just brought up can carry traffic. The kernel drops packets until it has
+// finished two steps in the background:
+//   - Activating a veth takes up to a second if both ends have the same index (net/core/link_watch.c). Since Linux 6.8,
+//     querying the link activates it at once.
+//   - The local route of an IPv6 address appears with a delay (addrconf_dad_work of net/ipv6/addrconf.c).
 //
-// After 1.5 s, it gives up without an error, because the link may still become ready.
+// After 1.5 s, waitLinkReady gives up without an error, because the link may still become ready.
 func (s *nsHandle) waitLinkReady(ctx context.Context, l netlink.Link) {
 	ctx, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
 	defer cancel()
@@ -198,7 +196,7 @@ func (s *nsHandle) listAddrs(l netlink.Link) (addrs []netip.Prefix, err error) {
 		return nil, fmt.Errorf("list addresses of %s in %s: %w", l.Attrs().Name, s.ns, err)
 	}
 	for _, a := range have {
-		// The kernel manages the IPv6 link-local addresses.
+		// Skip IPv6 link-local addresses, which the kernel manages.
 		if p := toPrefix(a.IPNet); p.Addr().Is4() || !p.Addr().IsLinkLocalUnicast() {
 			addrs = append(addrs, p)
 		}
@@ -206,8 +204,8 @@ func (s *nsHandle) listAddrs(l netlink.Link) (addrs []netip.Prefix, err error) {
 	return addrs, nil
 }
 
-// restoreSubnetRoute restores the subnet route of an address, which the kernel adds only once, together with the address.
-// The route is identical to the kernel's, so it is refused as a duplicate if that still exists.
+// restoreSubnetRoute re-adds the route to addr's subnet, in case it was deleted. The kernel creates this route only
+// when the address is added. If the route still exists, nothing changes.
 func (s *nsHandle) restoreSubnetRoute(l netlink.Link, addr netip.Prefix) error {
 	r := netlink.Route{
 		Dst:       toIPNet(addr.Masked()),
@@ -227,7 +225,7 @@ func (s *nsHandle) restoreSubnetRoute(l netlink.Link, addr netip.Prefix) error {
 	return nil
 }
 
-// setRoutes adds the wanted routes. Our other routes are deleted if mayDelete returns true for them.
+// setRoutes adds the wanted routes, and deletes those of minato's other routes for which mayDelete returns true.
 func (s *nsHandle) setRoutes(wanted []netlink.Route, mayDelete func(netlink.Route) bool) error {
 	have, err := s.listOwnRoutes()
 	if err != nil {
@@ -277,8 +275,8 @@ const (
 	connectedMetric6 = 256  // for the subnet routes of addresses (IP6_RT_PRIO_ADDRCONF)
 )
 
-// newOwnedRoute turns r into one of our routes to dst. It fills in the kernel's defaults, so that sameRoute can compare it
-// with existing routes.
+// newOwnedRoute completes r as a route to dst that is marked as minato's. It fills in the kernel's defaults, so that
+// sameRoute can compare the result with existing routes.
 func newOwnedRoute(dst netip.Prefix, r netlink.Route) netlink.Route {
 	r.Dst = toIPNet(dst)
 	r.Protocol = routeProtocol
@@ -311,7 +309,7 @@ func toIPNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// toPrefix converts an IPNet. A default route has none (nil), which becomes 0.0.0.0/0.
+// toPrefix converts an IPNet to a Prefix. nil, which netlink uses for a default route, becomes 0.0.0.0/0.
 func toPrefix(n *net.IPNet) netip.Prefix {
 	if n == nil {
 		return netip.PrefixFrom(netip.IPv4Unspecified(), 0)

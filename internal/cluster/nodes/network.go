@@ -34,10 +34,11 @@ type Notice struct {
 // ErrNodeNotFound marks errors about a node that the network does not have.
 var ErrNodeNotFound = errors.New("no such node")
 
-// Up creates the network. If parts of it exist already, Up keeps them and repairs the differences, without disturbing
-// running pods. Nodes that are no longer in cfg are removed. Only one Up or Delete may run at a time for a name. Errors
-// are ErrRangeInUse, ErrOtherCluster, texts for the user or come from the kernel. After an error, the finished parts
-// stay for another Up or for Delete.
+// Up creates the network, or repairs an existing one without disturbing running pods. It removes nodes that are no
+// longer in cfg. Only one Up or Delete may run at a time for an instance.
+//
+// Callers can test the error for ErrRangeInUse and ErrOtherCluster. After an error, the network is left half built, for
+// another Up to finish or for Delete to remove.
 func Up(ctx context.Context, cfg Config) (*Network, error) {
 	cfg.Nodes = slices.Clone(cfg.Nodes)
 	cfg.Families = slices.Clone(cfg.Families)
@@ -125,8 +126,8 @@ func (n *Network) up(ctx context.Context, c Config) error {
 	return nil
 }
 
-// addNode creates or repairs the namespace of a node and everything in it except pods. A Host node lives in the host's
-// own namespace, so only its pods' routes and ports and the connection tracking are set up there.
+// addNode creates or repairs a node's namespace, and restores the routes and hostPorts of its pods. If the host itself
+// is the node, it sets the conntrack sysctls instead of creating a namespace.
 func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namespaces) (err error) {
 	var s *nsHandle
 	if wanted.IsHost {
@@ -140,7 +141,7 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 
 	created := newNode(wanted, s, n.host.sysctlWriter, c)
 	n.nodes[wanted.Name] = created
-	if wanted.IsHost { // the conntrack sysctls exist by now, because the host's table uses conntrack
+	if wanted.IsHost { // installFilter has loaded conntrack, so its sysctls exist
 		err = n.host.setConntrack(own.journal)
 	} else {
 		err = created.repair(ctx, n.lan, c.Nodes)
@@ -148,18 +149,16 @@ func (n *Network) addNode(ctx context.Context, wanted Node, c Config, own namesp
 	if err != nil {
 		return err
 	}
-	// Pods of an earlier run may still be there, so restore their routes and hostPorts.
 	if err := errors.Join(created.repairPodRoutes(), created.restorePodSources()); err != nil {
 		return err
 	}
 	return created.ports.loadExisting()
 }
 
-// Delete removes the network and restores the host, for `minato down` and `minato delete`. It also removes a network
-// that is incomplete or was left by a crash. Of cfg, it needs only Name, StateDir and HostNetns. It continues after an
-// error and returns all errors; then the journal stays, and Delete can be called again.
+// Delete removes the network and restores the host, even after a crash or an incomplete Up. It uses only cfg.Name,
+// cfg.StateDir and cfg.HostNetns. It continues after errors and returns them all; it can then be called again.
 //
-// The notices say what happens to the forwarding that other programs may need. Not all of them have a command.
+// The notices tell the user whether IP forwarding stays on for programs such as Docker.
 func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 	host, err := openHost(cfg)
 	if err != nil {
@@ -179,7 +178,7 @@ func Delete(ctx context.Context, cfg Config) ([]Notice, error) {
 	return notices, j.remove()
 }
 
-// ErrHostNode says that a node is the host itself, which has no link to a LAN of ours.
+// ErrHostNode says that a node cannot be connected or disconnected, because it is the host itself.
 var ErrHostNode = errors.New("the node is the host itself")
 
 // SetConnected disconnects a node from the LAN like a pulled cable, or connects it again and waits until the link is

@@ -16,7 +16,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// node is a running node with its sockets.
+// node is a running node, with netlink sockets in its namespace.
 type node struct {
 	Node
 	*nsHandle
@@ -24,7 +24,7 @@ type node struct {
 	instance     string
 	families     []Family
 	mu           sync.Mutex   // held by Attach and Detach
-	lastPodAddrs []netip.Addr // the last pod address of each family
+	lastPodAddrs []netip.Addr // the most recently allocated pod address, per IP family
 	ports        *hostPortTables
 }
 
@@ -60,10 +60,10 @@ func (n *node) repair(ctx context.Context, l *lan, all []Node) error {
 	if err := n.setEgressSNAT(all); err != nil {
 		return err
 	}
-	return n.setSysctls(n.ns, conntrackSysctls) // these exist only once a rule uses conntrack
+	return n.setSysctls(n.ns, conntrackSysctls) // last, because these sysctls exist only once a rule uses conntrack
 }
 
-// prefixes returns the addresses of the node with the lengths of their networks.
+// prefixes returns the node's addresses in CIDR form, with the prefix length of the nodes' subnet.
 func (n *node) prefixes() (prefixes []netip.Prefix) {
 	for i, f := range n.families {
 		prefixes = append(prefixes, netip.PrefixFrom(n.Addrs[i], f.NodeCIDR.Bits()))
@@ -93,8 +93,8 @@ func (n *node) staticRoutes(nodes []Node, link int) (routes []netlink.Route) {
 	return routes
 }
 
-// setEgressSNAT masquerades connections from pods to the outside with the node's address. Other pods and nodes see the
-// pod's own address. The host sees the node's, because it has no route to pods.
+// setEgressSNAT masquerades connections that leave the cluster with the node's address. This includes connections to
+// the host, which has no route to pods. Other pods and nodes see the pod's own address.
 func (n *node) setEgressSNAT(nodes []Node) error {
 	b := nfnl.NewBatch()
 	for i, f := range n.families {
@@ -108,7 +108,7 @@ func (n *node) setEgressSNAT(nodes []Node) error {
 
 		t := replaceTable(b, nfnl.Table{Family: f.nftFamily(), Name: EgressTable})
 		t.addSet(nfnl.Set{Name: "nodes", KeyType: addrType(addr), KeyLen: length}, addrs...)
-		// The first rule exempts packets to nodes. The second SNATs the others that leave the pod range.
+		// Accept packets to nodes unchanged. SNAT all other pod packets whose destination is outside the pod range.
 		toNode := exprs{
 			nfnl.Payload(nfnl.NetworkHeader, nfnl.DestinationOffset(addr), length, nfnl.R(0)),
 			nfnl.Lookup("nodes", nfnl.R(0)), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Accept}),
@@ -134,8 +134,8 @@ func isPodRoute(r netlink.Route) bool {
 	return r.Type == unix.RTN_UNICAST && r.Gw == nil && toPrefix(r.Dst).IsSingleIP()
 }
 
-// podLinks maps each pod address of one family to its interface index. It reads the neighbor entries, which outlive
-// routes and tables.
+// podLinks maps each pod address of one IP family to the index of the pod's veth. It reads the static neighbor entries,
+// because those remain when routes or nftables tables are deleted.
 func (n *node) podLinks(family int) (map[netip.Addr]int, error) {
 	known, err := netns.RetryDump(func() ([]netlink.Neigh, error) {
 		return n.NeighList(0, netlinkFamily(n.families[family].isIPv6()))
@@ -152,8 +152,8 @@ func (n *node) podLinks(family int) (map[netip.Addr]int, error) {
 	return links, nil
 }
 
-// repairPodRoutes restores the routes to pods, which the kernel deletes together with the node's address because it is
-// their source.
+// repairPodRoutes restores the routes to pods. They have the node's address as their source, so the kernel deletes them
+// whenever that address is removed.
 func (n *node) repairPodRoutes() error {
 	var wanted []netlink.Route
 	for i := range n.families {
@@ -162,7 +162,8 @@ func (n *node) repairPodRoutes() error {
 			return err
 		}
 		for addr, index := range links {
-			wanted = append(wanted, newOwnedRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
+			wanted = append(wanted,
+				newOwnedRoute(singleIPPrefix(addr), netlink.Route{LinkIndex: index, Src: n.Addrs[i].AsSlice()}))
 		}
 	}
 	return n.setRoutes(wanted, func(netlink.Route) bool { return false })

@@ -11,13 +11,13 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// The kernels of Docker Desktop and WSL2 may lack the fib expression, with which a rule queries the routing table.
-// Rules then list the namespace's addresses instead, and lag behind when those change. That is safe: a new address is
-// not yet treated as local, and a removed one keeps its hostPorts for a moment.
+// The kernels of Docker Desktop and WSL2 may lack nftables' fib expression, which rules use to test whether an address
+// is local. Rules then list the local addresses explicitly, and are briefly out of date after an address changes. That
+// is harmless: hostPorts start or stop working on that address a moment late.
 
 // localAddrMatcher matches packets to a namespace's own addresses in one family.
 type localAddrMatcher struct {
-	lacksFIB bool // the kernel lacks fib
+	lacksFIB bool // if set, rules match the listed prefixes instead of using fib
 	prefixes []netip.Prefix
 }
 
@@ -33,7 +33,7 @@ func (s *nsHandle) readLocalAddrs(f nfnl.Family) (localAddrMatcher, error) {
 	return localAddrMatcher{true, list}, err
 }
 
-// rules returns rules that match packets to local addresses, and continue with the expressions in then.
+// rules returns nftables rules that apply the expressions in then to packets whose destination is a local address.
 func (o localAddrMatcher) rules(then ...exprs) (rules []exprs) {
 	if !o.lacksFIB {
 		return []exprs{allOf(exprs{nfnl.DestinationType(nfnl.R(0)),
@@ -45,7 +45,7 @@ func (o localAddrMatcher) rules(then ...exprs) (rules []exprs) {
 	return rules
 }
 
-// refreshLocalAddrs updates the addresses of a Host node.
+// refreshLocalAddrs rereads the machine's addresses if the host is the node, and notes whether they have changed.
 func (h *host) refreshLocalAddrs() error {
 	for _, b := range h.boundaries {
 		if b.hostNode == nil {
@@ -63,15 +63,17 @@ func (h *host) refreshLocalAddrs() error {
 	return nil
 }
 
-// checksPodSources reports whether this table verifies pods' source addresses, because addAntiSpoofingChain cannot without fib.
+// checksPodSources reports whether this table must drop spoofed pod packets. That is so for IPv6 on kernels without
+// nftables' fib expression, which the usual reverse path check needs.
 func (t hostPortTable) checksPodSources() bool { return t.localAddrs.lacksFIB && t.nodeAddr.Is6() }
 
 func podSourceElement(link string, pod netip.Addr) nfnl.Element {
 	return nfnl.Element{Key: append(nfnl.InterfaceName(link), pod.AsSlice()...), Comment: link}
 }
 
-// restorePodSources records the pods of an earlier run as valid IPv6 sources; the next portMap.repair writes them to
-// the kernel. They may be missing there if that run used fib, or if a firewall has deleted the table.
+// restorePodSources rebuilds the anti-spoofing allowlist from the pods that are already running, on kernels without
+// fib. The kernel's copy may be missing, because a firewall deleted it or the previous run used fib. The next
+// hostPortTables.repair writes the list.
 func (n *node) restorePodSources() error {
 	i := slices.IndexFunc(n.families, Family.isIPv6)
 	if i < 0 || !n.lacksFib(nfnl.IPv6) {
@@ -81,7 +83,7 @@ func (n *node) restorePodSources() error {
 	links, err := n.podLinks(i)
 	var all []nfnl.Element
 	for addr, index := range links {
-		if link, err := n.LinkByIndex(index); err == nil { // else the pod has just ended
+		if link, err := n.LinkByIndex(index); err == nil { // an error means that the pod was just deleted
 			all = append(all, podSourceElement(link.Attrs().Name, addr))
 		}
 	}
@@ -91,8 +93,8 @@ func (n *node) restorePodSources() error {
 	return err
 }
 
-// antiSpoofingRules adds podSourcesSet, and returns rules that drop IPv6 packets from pods with a spoofed source address. They
-// let known pairs of link and address pass, and link-local sources.
+// antiSpoofingRules returns rules that drop IPv6 packets from a pod unless their source is the pod's own address or
+// link-local. It also adds the set that the rules look up.
 func (t hostPortTable) antiSpoofingRules(tbl tableBuilder) []exprs {
 	if !t.checksPodSources() {
 		return nil

@@ -38,8 +38,8 @@ func (n *Network) FindOverlaps(context.Context) ([]HostProblem, error) {
 	return found, nil
 }
 
-// findOverlaps returns a problem for each range that hides all or part of a host network. added lists the ranges of
-// additional ServiceCIDRs.
+// findOverlaps returns a problem for each cluster CIDR that overlaps a network of the host, and so may make machines
+// there unreachable. added lists the ranges of additional ServiceCIDRs.
 func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []HostProblem, err error) {
 	uses, err := host.listHostAddrUses(c)
 	for _, u := range uses {
@@ -50,7 +50,7 @@ func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []Host
 		}
 	}
 
-	// An overlap is more than a warning if a Host node's pod CIDR contains one of the machine's own addresses.
+	// If a Host node's pod CIDR contains one of the machine's own addresses, report an error, not just a warning.
 	for _, u := range uses {
 		if c.usesHostNode() && u.isAddress && prefixesContain(c.Nodes[0].PodCIDRs, u.prefix.Addr()) {
 			found = append(found, HostProblem{
@@ -74,8 +74,8 @@ func findOverlaps(host *nsHandle, c Config, added ...netip.Prefix) (found []Host
 	return found, err
 }
 
-// rangesWithFlags returns the cluster's ranges, each with the flag that sets it. A Host node's network belongs to the
-// machine, so it is left empty.
+// rangesWithFlags returns the node, pod and Service CIDRs, each with the flag that sets it. If the host is the node,
+// the node CIDR is left empty, because it is the machine's own subnet and so no conflict.
 func (f Family) rangesWithFlags(c Config) []RangeError {
 	if c.usesHostNode() {
 		f.NodeCIDR = netip.Prefix{}

@@ -14,18 +14,18 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// A VPN may add a policy rule that sends everything to a table of its own, before the main table is read. While there
-// are such rules, the instance has rules before them:
+// A VPN may add an `ip rule` that sends all traffic to its own routing table. To keep the cluster reachable, minato
+// then adds a rule with higher precedence for each cluster range:
 //
 //	to 172.30.0.0/24 lookup main suppress_prefixlength 23 suppress_ifgroup METRIC proto 77
 //
-// They use only routes within the range, so no other traffic bypasses the VPN. No link is in the group METRIC; it marks
-// the rule as this instance's, so that Delete needs no record.
+// suppress_prefixlength ignores wider routes, so no other traffic bypasses the VPN. suppress_ifgroup has no effect on
+// routing: it only tags the rule with the instance's route metric, so that Delete can find it.
 
 // mainTablePriority is the priority of the kernel's rule for the main table.
 const mainTablePriority = 32766
 
-// routedRanges returns the ranges whose routes in the main table the instance needs.
+// routedRanges returns the cluster ranges that the host must look up in its main routing table.
 func (b boundary) routedRanges() []netip.Prefix {
 	if b.hostNode != nil {
 		return append(b.serviceRanges(), b.PodCIDR)
@@ -33,7 +33,8 @@ func (b boundary) routedRanges() []netip.Prefix {
 	return []netip.Prefix{b.NodeCIDR}
 }
 
-// repairIPRules keeps the instance's rules before those of other programs, and removes them if there are none.
+// repairIPRules keeps the instance's policy routing rules ahead of other programs' rules. If no other program has such
+// rules, it removes the instance's too.
 func (h *host) repairIPRules() (err error) {
 	for _, b := range h.boundaries {
 		err = errors.Join(err, h.setIPRules(b.isIPv6(), b.routedRanges()))
@@ -41,7 +42,6 @@ func (h *host) repairIPRules() (err error) {
 	return err
 }
 
-// removeIPRules removes the instance's rules.
 func (h *host) removeIPRules() error {
 	return errors.Join(h.setIPRules(false, nil), h.setIPRules(true, nil))
 }
@@ -57,10 +57,10 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		return fmt.Errorf("list policy rules in %s: %w", h.ns, err)
 	}
 
-	// Find the first rule of another program. Lower priorities come first.
+	// Find the earliest rule of another program; lower priority numbers are evaluated first. Ignore rules with priority 0,
+	// because ours cannot be placed before them.
 	firstForeign := mainTablePriority
 	for _, r := range rules {
-		// No rule can come before one with priority 0.
 		if r.Protocol != uint8(routeProtocol) && r.Priority > 0 && r.Table != unix.RT_TABLE_LOCAL {
 			firstForeign = min(firstForeign, r.Priority)
 		}
@@ -71,7 +71,7 @@ func (h *host) setIPRules(ipv6 bool, ranges []netip.Prefix) error {
 		ranges = nil
 	}
 
-	// Keep our rules that are still wanted and early enough. SuppressIfgroup only marks a rule as this instance's.
+	// Keep our rules that are still wanted and come before firstForeign, and delete the rest of ours.
 	var kept []netip.Prefix
 	for _, r := range rules {
 		if r.Protocol != uint8(routeProtocol) || r.SuppressIfgroup != routeMetric(h.instance) {

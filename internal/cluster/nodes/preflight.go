@@ -10,9 +10,9 @@ import (
 
 // PreflightResult lists the firewalls that were found on the host.
 type PreflightResult struct {
-	OpenedFirewalls []string      // the firewalls that Up opens by itself
+	OpenedFirewalls []string      // firewalls to which Up will add accept rules
 	Notices         []Notice      // the firewalls that only the user can open
-	Overlaps        []HostProblem // host networks that an existing cluster's ranges hide
+	Overlaps        []HostProblem // networks of the host that overlap an existing cluster's CIDRs
 }
 
 // Preflight checks that the ranges of cfg are free on the host, and finds the host's firewalls. It changes nothing.
@@ -53,8 +53,8 @@ func Preflight(cfg Config) (PreflightResult, error) {
 	return result, err
 }
 
-// hostTrafficNotices returns a notice for each chain that would drop packets between the host and the cluster, and that
-// Up does not open.
+// hostTrafficNotices warns about each firewall chain that would drop traffic between the host and the cluster. It skips
+// the chains to which Up adds accept rules.
 func hostTrafficNotices(s *nsHandle, cfg Config) (notices []Notice, err error) {
 	h := &host{nsHandle: s, instance: cfg.Name, boundaries: newBoundaries(cfg)}
 	err = h.forEachBlockingChain(func(b boundary, ch nfnl.Chain, f HostProblem) {

@@ -21,10 +21,10 @@ import (
 
 const (
 	probeInterval = 2 * time.Second
-	// podProbeInterval applies to a Host node while its probes succeed. It is longer, because these probes start in the
-	// user's pods, where they are visible.
+	// podProbeInterval replaces probeInterval on a Host node while probes succeed. It is longer, because there the probes
+	// are sent from inside the user's pods, where the user may notice them.
 	podProbeInterval = 6 * time.Second
-	// A probe waits in steps, so that a stall of the machine uses up only one of them.
+	// A probe's timeout is split into several polls, so that a brief freeze of the machine costs only one poll.
 	probePollTimeout = 100 * time.Millisecond
 	maxProbePolls    = 10
 	// probeFailureThreshold is how many probes in a row must fail. A single failure may come from load, or from a fault
@@ -32,26 +32,27 @@ const (
 	probeFailureThreshold = 3
 )
 
-// prober tests the paths between the host and the nodes with real connections. A connection from a node takes the same
-// path as one from its pods, because the node masquerades those.
+// prober tests connectivity between the host and the nodes with real TCP connections. Probing from a node also covers
+// its pods, because the node masquerades their connections.
 type prober struct {
 	lastProbeAt      time.Time
 	problems         []HostProblem
 	failures         map[TrafficPath]int
 	round            int      // selects the node or pod to probe next
-	hasReachedAPI    bool     // until then, a refused connection only means that the API is starting
+	hasReachedAPI    bool     // before the first success, a refused connection is not a failure
 	lastGoodPodNetns netns.NS // on a Host node, the pod that last reached the API
 }
 
-// probePaths tests the paths between the host and the cluster, and reports those that keep failing. Between two probes,
-// it returns the last result. n.lan is nil with a Host node.
+// probePaths tests connectivity between the host and the cluster, and reports the paths that keep failing. If the next
+// probe is not due yet, it returns the previous result.
 func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 	p := &n.reconciler.prober
 	interval := probeInterval
 	if n.lan == nil && p.failures[PodsToHost] == 0 {
 		interval = podProbeInterval
 	}
-	// Allow half a tick of jitter, so that a due probe does not slip to the next tick.
+	// This runs once per reconcileInterval. Subtract half of that, so that timer jitter cannot delay a probe by a whole
+	// run.
 	if time.Since(p.lastProbeAt) < interval-reconcileInterval/2 {
 		return p.problems, nil
 	}
@@ -62,7 +63,7 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 	p.lastProbeAt = time.Now()
 	p.problems = nil
 	p.round++
-	if n.lan == nil {
+	if n.lan == nil { // the host itself is the node
 		p.recordResult(PodsToHost, n.probeFromPod(ctx), "pods do not reach the API", n.host.describeSuspectChains)
 		return p.problems, nil
 	}
@@ -79,7 +80,8 @@ func (n *Network) probePaths(ctx context.Context) ([]HostProblem, error) {
 	p.recordResult(HostToNodes, n.probeNode(ctx, node), "this machine does not reach the nodes",
 		n.host.describeSuspectChains)
 	if len(b.hostPorts) > 0 {
-		p.recordResult(PodsToHost, p.probeAPI(ctx, node.ns, b), "pods and nodes do not reach the API at "+b.apiAddr().String(),
+		p.recordResult(PodsToHost, p.probeAPI(ctx, node.ns, b),
+			"pods and nodes do not reach the API at "+b.apiAddr().String(),
 			n.host.describeSuspectChains)
 	}
 	return p.problems, nil
@@ -91,7 +93,7 @@ func (n *Network) CanReachAPI(ctx context.Context, name string) bool {
 	return err == nil && (node.IsHost || probeTCP(ctx, node.ns, n.host.boundaries[0].apiAddr()) == nil)
 }
 
-// apiAddr returns where pods and nodes reach the API. The boundary must have hostPorts.
+// apiAddr returns the address at which pods and nodes reach the API server. b.hostPorts must not be empty.
 func (b boundary) apiAddr() netip.AddrPort {
 	if b.hostNode != nil {
 		return netip.AddrPortFrom(b.hostNode.addr, b.hostPorts[0])
@@ -103,8 +105,8 @@ func (b boundary) apiAddr() netip.AddrPort {
 // API may still be starting.
 func (p *prober) probeAPI(ctx context.Context, from netns.NS, b boundary) error {
 	err := probeTCP(ctx, from, b.apiAddr())
-	// A Host node's firewall may accept only connections with DNAT. So also try the Service "kubernetes", which has the
-	// first ClusterIP.
+	// A Host node's firewall may accept only DNATed connections. So also try the ClusterIP of the Service "kubernetes",
+	// which is the first address of the Service range.
 	service := netip.AddrPortFrom(b.ServiceCIDR.Addr().Next(), 443)
 	if err != nil && b.hostNode != nil && probeTCP(ctx, from, service) == nil {
 		err = nil
@@ -145,12 +147,12 @@ func (n *Network) connectedNodes() (connected []*node) {
 	return connected
 }
 
-// probeNode connects from the host to each address of a node, at a port that it opens for the purpose.
+// probeNode connects from the host to a temporary listener on each address of a node.
 func (n *Network) probeNode(ctx context.Context, to *node) error {
 	for _, addr := range to.Addrs {
 		l, err := to.ns.Listen(ctx, "tcp", netip.AddrPortFrom(addr, 0).String())
 		if err != nil {
-			continue // not a fault of the host
+			continue // says nothing about the host's firewall or routes
 		}
 		err = probeTCP(ctx, n.host.ns, l.Addr().(*net.TCPAddr).AddrPort())
 		l.Close()
@@ -161,8 +163,8 @@ func (n *Network) probeNode(ctx context.Context, to *node) error {
 	return nil
 }
 
-// probeTCP starts a non-blocking connect, and polls the kernel for its result. The kernel completes the handshake on both
-// sides. So a stalled process cannot make the attempt fail, as it would with the deadline of a net.Dialer.
+// probeTCP tests whether a TCP handshake succeeds. It uses a non-blocking connect, which the kernel completes even
+// while this process is stalled. A net.Dialer would report a false timeout in that case.
 func probeTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	family, addr := netns.Sockaddr(to)
 	var fd int
@@ -175,7 +177,7 @@ func probeTCP(ctx context.Context, from netns.NS, to netip.AddrPort) error {
 	}
 	defer unix.Close(fd)
 
-	// Repeating connect returns the state of the attempt. A poll that a signal interrupts does not count as a step.
+	// Calling connect again returns the state of the handshake. A poll interrupted by a signal is not counted.
 	for step := 0; ctx.Err() == nil; {
 		if err := unix.Connect(fd, addr); !errors.Is(err, unix.EINPROGRESS) && !errors.Is(err, unix.EALREADY) {
 			return err
@@ -198,7 +200,7 @@ func (h *host) describeSuspectChains() string {
 	b := h.boundaries[0]
 	chains, _ := h.foreignChains(b) // after an error, only the general advice below is given
 	for _, ch := range chains {
-		// minato opens iptables' own INPUT and OUTPUT chains itself, so they are not suspect.
+		// minato inserts accept rules into iptables' INPUT and OUTPUT chains, so those cannot be the cause.
 		opened := ch.Family != nfnl.Inet && ch.Table == filterTable && (ch.Name == inputChain || ch.Name == outputChain)
 		if ch.PolicyDrop && !opened && (ch.Hook == nfnl.Input || ch.Hook == nfnl.Output) {
 			named = append(named, fmt.Sprintf("the chain %s of the nftables table %s %s has the policy drop; run: %s",

@@ -18,8 +18,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// findDownLinks reports a Host node's interfaces that are down or have no carrier, because LoadBalancer IPs are
-// announced on them. A missing address is reported elsewhere, while the node waits for it.
+// findDownLinks reports a problem if the interface with a Host node's address is down or has no carrier. Other machines
+// then cannot reach the LoadBalancer IPs. A missing address is reported elsewhere.
 func (h *host) findDownLinks(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
 		if b.hostNode == nil {
@@ -63,7 +63,7 @@ func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
 	}
 
 	mounts, err := os.ReadFile("/proc/self/mounts")
-	for line := range strings.Lines(string(mounts)) { // device mountpoint type
+	for line := range strings.Lines(string(mounts)) { // each line starts with: device, mount point, type
 		fields := strings.Fields(line)
 		if len(fields) < 3 || fields[2] != "nsfs" {
 			continue
@@ -85,8 +85,8 @@ func (h *host) podNamespaces() (namespaces []netns.NS, err error) {
 	return namespaces, err
 }
 
-// canProbeFromPod reports whether a pod's network is still as Attach created it. A probe from any other pod says nothing
-// about the host: it may have its own firewall or VPN, be starting or stopping, or be isolated by a NetworkPolicy.
+// canProbeFromPod reports whether a failed probe from this pod would show a fault of the host. That is not so if the
+// pod has its own firewall or VPN, is starting or stopping, or is isolated by a NetworkPolicy.
 func (n *Network) canProbeFromPod(ns netns.NS, b boundary) bool {
 	pod, err := openHandleWithNFT(ns)
 	if err != nil {
@@ -121,18 +121,18 @@ func (n *Network) probeFromPod(ctx context.Context) error {
 	if len(b.hostPorts) == 0 {
 		return nil
 	}
-	// lastGoodPodNetns is the zero value, which means the host's namespace, until a probe has succeeded.
-	if !p.lastGoodPodNetns.IsHost() && n.canProbeFromPod(p.lastGoodPodNetns, b) && p.probeAPI(ctx, p.lastGoodPodNetns, b) == nil {
+	hasGoodPod := !p.lastGoodPodNetns.IsHost() // unset means the host's namespace
+	if hasGoodPod && n.canProbeFromPod(p.lastGoodPodNetns, b) && p.probeAPI(ctx, p.lastGoodPodNetns, b) == nil {
 		return nil
 	}
 
 	p.lastGoodPodNetns = netns.NS{}
 	if link, err := n.host.linkByAddr(b.hostNode.addr); err != nil || link == nil {
-		return nil // the node reports that it is waiting for its address
+		return nil // the node's address is missing, which is reported elsewhere
 	}
 
 	pods, _ := n.host.podNamespaces() // without a pod, there is nothing to probe
-	// Probe from the first plain pod, and start the search at a different pod in each round.
+	// Probe from the first suitable pod, and start the search at a different pod in each round.
 	for i := range pods {
 		if pod := pods[(p.round+i)%len(pods)]; n.canProbeFromPod(pod, b) {
 			err := p.probeAPI(ctx, pod, b)

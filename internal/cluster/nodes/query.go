@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// EgressAddr returns the source address that a server outside the cluster sees for connections from nodes. It is
-// invalid if the host does not translate them, so that the server sees the node's address, or if there is no route.
+// EgressAddr returns the address to which the host masquerades connections from nodes to the given address. It returns
+// the zero Addr if the host does not masquerade them, or has no route.
 func (n *Network) EgressAddr(to netip.Addr) (exit netip.Addr, err error) {
 	err = n.host.ns.Do(func() error {
 		routes, err := netlink.RouteGet(to.AsSlice())
@@ -38,7 +38,7 @@ func (n *Network) EgressAddr(to netip.Addr) (exit netip.Addr, err error) {
 
 // NextHop returns the next hop of the host's route to an address. It is invalid if there is none.
 func (n *Network) NextHop(to netip.Addr) (gateway netip.Addr) {
-	_ = n.host.ns.Do(func() error { // the error says that there is no route
+	_ = n.host.ns.Do(func() error { // an error only means that there is no route
 		routes, err := netlink.RouteGet(to.AsSlice())
 		if len(routes) > 0 {
 			gateway, _ = netip.AddrFromSlice(routes[0].Gw)
@@ -48,10 +48,10 @@ func (n *Network) NextHop(to netip.Addr) (gateway netip.Addr) {
 	return gateway.Unmap()
 }
 
-// NodeWithAddr returns the node that has an address on one of its links; empty if none has.
+// NodeWithAddr returns the name of the node to which a is assigned, or "".
 func (n *Network) NodeWithAddr(a netip.Addr) string {
 	for name, node := range n.nodes {
-		own, _ := node.AddrList(nil, netlink.FAMILY_ALL) // a node that cannot be asked does not answer either
+		own, _ := node.AddrList(nil, netlink.FAMILY_ALL) // on error, treat the node as having no addresses
 		if slices.ContainsFunc(own, func(o netlink.Addr) bool { return o.IP.Equal(a.AsSlice()) }) {
 			return name
 		}

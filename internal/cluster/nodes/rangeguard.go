@@ -12,33 +12,32 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// clusterIPSet is the nftables set of the ClusterIPs to guard; see belongsInClusterIPSet.
+// clusterIPSet names the nftables set of allocated ClusterIPs, which the host's filter rules match.
 const clusterIPSet = "cluster-ips"
 
 func (b boundary) inFamily(a netip.Addr) bool { return a.Is6() == b.isIPv6() }
 
-// prefixesInFamily returns the prefixes that have the boundary's IP family.
 func (b boundary) prefixesInFamily(all []netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(all), func(p netip.Prefix) bool { return !b.inFamily(p.Addr()) })
 }
 
-// serviceRanges returns the first Service range and the added ones.
+// serviceRanges returns the configured Service CIDR and the ranges of additional ServiceCIDR objects.
 func (b boundary) serviceRanges() []netip.Prefix {
 	return append(b.prefixesInFamily(b.addrs.layout.Load().addedServiceRanges), b.ServiceCIDR)
 }
 
-// hostOwnedRanges returns the parts of the pod and Service ranges that the host already uses, and keeps.
+// hostOwnedRanges returns the parts of the pod and Service CIDRs that overlap the host's own networks or DNS servers.
 func (b boundary) hostOwnedRanges() []netip.Prefix {
 	return b.prefixesInFamily(b.addrs.layout.Load().hostOwnedRanges())
 }
 
-// belongsInClusterIPSet reports whether a ClusterIP needs an element of clusterIPSet. A Host node guards whole ranges,
-// so it needs elements only within hostOwnedRanges.
+// belongsInClusterIPSet reports whether a ClusterIP must be listed in clusterIPSet. A Host node filters by whole CIDRs,
+// so it lists only the ClusterIPs that lie inside the host's own networks.
 func (b boundary) belongsInClusterIPSet(a netip.Addr) bool {
 	return b.inFamily(a) && b.addrs.clusterIPs[a] != "" && (b.hostNode == nil || b.addrs.overlappingIPs[a])
 }
 
-// addRangeFilterChains adds the rules about the pod and Service ranges.
+// addRangeFilterChains adds the chains that keep traffic for pods and ClusterIPs from entering or leaving the machine.
 func (b boundary) addRangeFilterChains(t tableBuilder) {
 	var listed []nfnl.Element
 	for a := range b.addrs.clusterIPs {
@@ -64,15 +63,15 @@ func (b boundary) addRangeFilterChains(t tableBuilder) {
 	}
 }
 
-// rejectLeakingTraffic keeps cluster traffic from leaving the machine. It rejects the nodes' packets to any address in the
-// ranges, and all other packets to ClusterIPs in use and to the nodes' pod CIDRs. The host can still reach other
-// machines in the ranges.
+// rejectLeakingTraffic rejects packets for pods and Services that would otherwise leave through the uplink. For packets
+// from nodes, it covers the whole CIDRs. For all other packets, it covers only allocated ClusterIPs and the nodes' pod
+// CIDRs, so the host can still reach other machines whose addresses overlap.
 //
-// Routes could not do this: they would override a user's route of a whole range to a node.
+// Unreachable routes are not an option, because they would override a user's own route to a node.
 func (b boundary) rejectLeakingTraffic(t tableBuilder, inUse []exprs) {
 	// Let packets pass that stay on this machine or go to the host's own networks.
 	rules := []exprs{allOf(matchEstablished(), accept()), allOf(matchLink(nfnl.MetaOIFName, nfnl.Equal, "lo"), accept())}
-	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // of any instance
+	for _, prefix := range []string{hostLinkPrefix, podLinkPrefix} { // matches the interfaces of every minato instance
 		rules = append(rules, allOf(matchLinkPrefix(nfnl.MetaOIFName, prefix), accept()))
 	}
 
@@ -80,7 +79,8 @@ func (b boundary) rejectLeakingTraffic(t tableBuilder, inUse []exprs) {
 		rules = append(rules, allOf(matchDst(p), accept()))
 	}
 
-	// A reset ends a connection at once. ICMP errors are rate-limited, and reach the host's own sockets a second late.
+	// Reject TCP with a reset, which fails the connection at once. ICMP errors are rate-limited, and local sockets notice
+	// them only a second later.
 	reset := exprs{nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{unix.IPPROTO_TCP}),
 		nfnl.Counter(), nfnl.RejectReset()}
 	for _, to := range inUse {
@@ -95,9 +95,8 @@ func (b boundary) rejectLeakingTraffic(t tableBuilder, inUse []exprs) {
 	t.setChain("ranges-forward", "filter", nfnl.Forward, -1, rules...)
 }
 
-// dropExternalTraffic drops packets from other machines to the pods and ClusterIPs of a Host node, because any machine on the
-// network could add a route to them. Only port 53 of the cluster's DNS addresses is open. Within hostOwnedRanges, it
-// guards only the addresses that the cluster uses, and never the machine's own.
+// dropExternalTraffic drops packets that other machines send directly to the pods and ClusterIPs of a Host node. Any
+// neighbor could do that by adding a route. The only exception is port 53 of the cluster's DNS addresses.
 func (b boundary) dropExternalTraffic(t tableBuilder, inUse []exprs) {
 	rules := []exprs{
 		allOf(matchLink(nfnl.MetaIIFName, nfnl.Equal, "lo"), accept()),
@@ -109,7 +108,8 @@ func (b boundary) dropExternalTraffic(t tableBuilder, inUse []exprs) {
 		rules = append(rules, allOf(matchDst(singleIPPrefix(a)), toDNS, accept()), allOf(matchDst(singleIPPrefix(a)), drop()))
 	}
 
-	// Where the ranges overlap the host's networks, accept its own addresses, drop the cluster's, and accept the rest.
+	// The cluster's CIDRs may overlap the host's own networks. In the overlap, drop only packets to addresses that the
+	// cluster uses, and never those to the machine's own addresses.
 	if hostOwned := b.hostOwnedRanges(); len(hostOwned) > 0 {
 		for _, p := range hostOwned {
 			rules = append(rules, b.hostNode.localAddrs.rules(matchDst(p), accept())...)
@@ -132,7 +132,7 @@ func matchDst(p netip.Prefix) exprs {
 	return matchPrefix(nfnl.DestinationOffset(p.Addr()), nfnl.Equal, p)
 }
 
-// rejectUnreachable answers a packet as an unreachable route does.
+// rejectUnreachable returns a statement that rejects a packet with an ICMP "unreachable" error.
 func (b boundary) rejectUnreachable() exprs {
 	code := byte(1) // host unreachable
 	if b.isIPv6() {

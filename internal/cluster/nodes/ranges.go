@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RangeError names a range that is in use, its user, and the flag that chooses another range.
+// RangeError says that a cluster CIDR is already in use on the host.
 type RangeError struct {
 	Range       netip.Prefix
 	UsedBy      string
-	Flag        string // with its dashes
+	Flag        string // the flag that sets Range, such as "--pod-cidr"
 	RangesFixed bool   // see Config.RangesFixed
 }
 
@@ -39,8 +39,8 @@ type hostAddrUse struct {
 	gateway     netip.Addr // if set, the other fields are empty
 }
 
-// neededPrefixesIn returns the parts of a cluster range that the host needs for this use. That is the whole network if it
-// lies inside the range, and otherwise only the host's own address or gateway.
+// neededPrefixesIn returns the addresses in the cluster range r that the host must still be able to reach. If u's
+// network lies inside r, that is the whole network. Otherwise it is only the host's own address or gateway.
 func (u hostAddrUse) neededPrefixesIn(r netip.Prefix) []netip.Prefix {
 	switch addr := u.prefix.Addr(); {
 	case r.Contains(addr) && (u.prefix.Bits() > r.Bits() || (u.isAddress && u.prefix.Bits() == r.Bits())):
@@ -53,8 +53,8 @@ func (u hostAddrUse) neededPrefixesIn(r netip.Prefix) []netip.Prefix {
 	return nil
 }
 
-// checkRanges refuses ranges that the host already uses. Unreachable routes do not count, so that two instances can
-// have the same ranges for pods and Services.
+// checkRanges returns an error if the host already uses one of the cluster's CIDRs. It ignores unreachable routes, so
+// that two instances can have the same pod and Service CIDRs.
 func checkRanges(host *nsHandle, c Config) error {
 	uses, err := host.listHostAddrUses(c)
 	if err != nil {
@@ -72,8 +72,8 @@ func checkRanges(host *nsHandle, c Config) error {
 		}
 
 		for _, wanted := range f.rangesWithFlags(c) {
-			// A new cluster is refused for any overlap. An existing one cannot change its ranges, so it is refused only if the
-			// host has an address in the nodes' network.
+			// For a new cluster, any overlap is an error. An existing cluster cannot change its CIDRs, so only a host address
+			// inside the node CIDR is an error.
 			refused := func(u hostAddrUse) bool {
 				return u.prefix.Overlaps(wanted.Range) &&
 					(!c.RangesFixed || (u.isAddress && wanted.Range == f.NodeCIDR && f.NodeCIDR.Contains(u.prefix.Addr())))
@@ -96,7 +96,7 @@ func (s *nsHandle) listHostAddrUses(c Config) (uses []hostAddrUse, err error) {
 		return nil, err
 	}
 
-	names := map[int]string{} // by index; only the links that are not the instance's
+	names := map[int]string{} // interface names by index, without minato's own interfaces
 	for _, l := range links {
 		if l.Attrs().Alias == ownerMark(c.Name) {
 			continue
@@ -136,7 +136,7 @@ func (s *nsHandle) listHostAddrUses(c Config) (uses []hostAddrUse, err error) {
 		name, onForeignLink := names[r.LinkIndex]
 		ours := (r.LinkIndex != 0 && !onForeignLink) || r.Protocol == routeProtocol
 		dst := toPrefix(r.Dst)
-		// The kernel adds a route for an IPv6 address on lo.
+		// Also ignore the route that the kernel adds for each of our IPv6 addresses on lo.
 		ours = ours || (r.LinkIndex == loopbackIndex && dst.IsSingleIP() && slices.Contains(c.DataPath.Addrs, dst.Addr()))
 		if !ours {
 			uses = append(uses, hostAddrUse{prefix: dst, description: describeRoute(dst, r, name)})

@@ -19,12 +19,12 @@ import (
 // reconcileStep reconciles one part of the host. It must change nothing if the part is correct, because each change
 // wakes Run again.
 type reconcileStep struct {
-	subject  string    // completes "cannot repair ..."
-	triggers changeSet // the step also runs at the start, and at every tick while it fails
+	subject  string    // what the step repairs, for the message "cannot repair SUBJECT"
+	triggers changeSet // changes that run the step; a failed step is also retried periodically
 	run      func(ctx context.Context) ([]HostProblem, error)
 }
 
-// steps lists all steps in their order. The filter comes first, because it has to exist while the host forwards.
+// steps lists the reconcile steps in order. The packet filter comes first, so that the host never forwards without it.
 func (n *Network) steps() []reconcileStep {
 	const routing = linksChanged | addressesChanged | routesChanged
 	return []reconcileStep{
@@ -49,7 +49,7 @@ func (n *Network) steps() []reconcileStep {
 	}
 }
 
-// asStepFunc adapts a repair function that reports no problems to a reconcileStep.
+// asStepFunc adapts a plain repair function to the signature of reconcileStep.run.
 func asStepFunc(repair func() error) func(context.Context) ([]HostProblem, error) {
 	return func(context.Context) ([]HostProblem, error) { return nil, repair() }
 }
@@ -57,9 +57,9 @@ func asStepFunc(repair func() error) func(context.Context) ([]HostProblem, error
 // HostProblem is a problem with the host's network that only the user can fix.
 type HostProblem struct {
 	Text         string      // the cause, and then the fix
-	Broken       bool        // false for a warning
-	BlockedPaths TrafficPath // as far as they are known
-	causeUnknown bool        // hidden if an earlier step reports a problem with the same path
+	Broken       bool        // true for an error, false for a warning
+	BlockedPaths TrafficPath // the affected traffic, if known
+	causeUnknown bool        // if set, omit this problem when another one explains the same path
 }
 
 // TrafficPath is a bit mask of the paths that packets take through the host.
@@ -77,19 +77,18 @@ const (
 )
 
 const (
-	// reconcileInterval is how often Run checks the parts that send no events.
+	// reconcileInterval is how often Run polls state that has no change notifications, such as sysctls.
 	reconcileInterval = time.Second
 	// debounceDelay lets a program finish a series of changes before the steps run.
-	debounceDelay = 100 * time.Millisecond
-	// maxReconcilePause limits the pause after a slow pass.
+	debounceDelay     = 100 * time.Millisecond
 	maxReconcilePause = time.Second
 )
 
 // reconciler is the state of Run.
 type reconciler struct {
-	mu                sync.Mutex // held during a pass
+	mu                sync.Mutex // held while the steps run
 	stepResults       []stepResult
-	rulesetGeneration uint32 // the host's nftables generation before the last pass
+	rulesetGeneration uint32 // nftables' change counter, as last read
 	prober            prober
 	lastLegacyCheck   legacyIPTablesCheck
 	ingressChecker    ingressPortChecker
@@ -101,7 +100,7 @@ type reconciler struct {
 // stepResult is the outcome of a step's last run.
 type stepResult struct {
 	findings            []HostProblem
-	consecutiveFailures int // consecutive
+	consecutiveFailures int
 }
 
 // Run reconciles the host until ctx ends. It calls report with all findings whenever they have changed.
@@ -124,8 +123,8 @@ func (n *Network) Run(ctx context.Context, report func([]HostProblem)) error {
 			reported = now
 		}
 
-		// A pass over a huge routing table or firewall is slow. Pause nine times as long, up to maxReconcilePause, so that a
-		// stream of events cannot keep a CPU busy.
+		// Reconciling is slow with a huge routing table or firewall. Sleep nine times as long as it took, so that constant
+		// events use about 10% of a CPU.
 		_ = wake.Sleep(ctx, min(9*time.Since(began), maxReconcilePause))
 		select {
 		case <-ctx.Done():
@@ -146,7 +145,7 @@ func (n *Network) Reconcile(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Findings returns what the steps have found in their last runs.
+// Findings returns the problems that the last reconcile found on the host.
 func (n *Network) Findings() []HostProblem {
 	n.reconciler.findingsMu.Lock()
 	defer n.reconciler.findingsMu.Unlock()
@@ -159,12 +158,12 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 	state.mu.Lock()
 	defer state.mu.Unlock()
 
-	// The watcher sees no nftables events, so compare the ruleset's generation, which every change increments.
+	// Changes to nftables are not watched. Detect them by the kernel's generation counter instead.
 	if generation, err := n.host.nft.Generation(); err != nil || generation != state.rulesetGeneration {
 		state.rulesetGeneration = generation
 		changed = changed | rulesetChanged
 	}
-	if state.ingressChecker.refresh() { // the same rules must be checked against other ports
+	if state.ingressChecker.refresh() { // the Ingress ports have changed, so check the firewall again
 		changed |= rulesetChanged
 	}
 
@@ -184,7 +183,7 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 			r.runStep(ctx, s)
 		}
 
-		// Drop a finding without a known cause if an earlier one explains the same path.
+		// Omit a problem of unknown cause, such as a failed probe, if an earlier step has found what blocks that traffic.
 		for _, f := range r.findings {
 			samePath := func(other HostProblem) bool { return other.BlockedPaths&f.BlockedPaths != 0 }
 			if !f.causeUnknown || !slices.ContainsFunc(problems, samePath) {
@@ -193,7 +192,6 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 		}
 	}
 
-	// Log only the new problems.
 	for _, f := range problems {
 		if !slices.Contains(state.findings, f) {
 			n.host.log.Warn("found a problem on the host", "problem", f.Text)
@@ -206,8 +204,8 @@ func (n *Network) reconcile(ctx context.Context, changed changeSet) {
 	state.findings = problems
 }
 
-// runStep runs a step. Only repeated errors are reported: a step may fail because another program is changing the same
-// part at that moment.
+// runStep runs s and stores its result. It reports an error only after repeated failures, because a step may fail
+// briefly while another program changes the same settings.
 func (r *stepResult) runStep(ctx context.Context, s reconcileStep) {
 	const tolerated = 2
 	findings, err := s.run(ctx)

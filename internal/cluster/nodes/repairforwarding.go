@@ -23,7 +23,7 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 		if err == nil && len(current) > 0 {
 			err = h.reenableForwarding(current)
 		}
-		if err == nil && !b.isIPv6() { // IPv6 has no such switch for each link
+		if err == nil && !b.isIPv6() { // only IPv4 forwarding can be turned off per interface
 			found, err = h.repairLinkForwarding(b)
 		}
 		if err != nil {
@@ -33,13 +33,12 @@ func (h *host) repairForwarding(context.Context) (found []HostProblem, err error
 	return found, nil
 }
 
-// reenableForwarding turns one family's forwarding on again. toRestore holds the current sysctls, which replace the
-// recorded ones because they are the user's latest choice. The filter then keeps the host's other networks apart, even
-// if the host was a router before.
+// reenableForwarding turns forwarding on again in one IP family, after the user has turned it off. Delete will restore
+// the user's new values, passed in toRestore. From now on, the filter blocks routing between the host's other networks.
 func (h *host) reenableForwarding(toRestore []sysctlChange) error {
 	family := sysctlFamilyPrefix(toRestore[0].Name)
-	// Keep the records of the other family. Also keep those of accept_ra, unless it was observed again: it may still have
-	// minato's value.
+	// Carry over the saved values of the other IP family. Also carry over accept_ra values that are missing from
+	// toRestore: those sysctls may still have minato's value, which Delete must undo.
 	for _, old := range h.originalSysctls {
 		renewed := slices.ContainsFunc(toRestore, func(s sysctlChange) bool { return s.Name == old.Name })
 		if sysctlFamilyPrefix(old.Name) != family || (path.Base(old.Name) == "accept_ra" && !renewed) {
@@ -70,7 +69,7 @@ func (h *host) repairLinkForwarding(b boundary) ([]HostProblem, error) {
 	}
 
 	links := []netlink.Link{h.uplink(false)}
-	if b.hostNode != nil { // with a VPN, the LAN is at another link than the default route
+	if b.hostNode != nil { // also check the node's own interface, because a VPN may hold the default route
 		lan, err := h.linkByAddr(b.hostNode.addr)
 		if err != nil {
 			return nil, err
@@ -93,8 +92,8 @@ func linkForwardingSysctl(link string) sysctl {
 	return sysctl{"net/ipv4/conf/" + link + "/forwarding", "1", true}
 }
 
-// repairUplinkForwarding turns on a link's IPv4 forwarding if minato has enabled forwarding on this host. Otherwise the
-// sysctl is the user's, and it only reports a problem if forwarding is off.
+// repairUplinkForwarding handles an interface whose IPv4 forwarding is off. If minato enabled forwarding on this host,
+// it turns the interface's on again. Otherwise the user manages forwarding, so it only reports the problem.
 func (h *host) repairUplinkForwarding(name string) (found []HostProblem, err error) {
 	if slices.ContainsFunc(h.originalSysctls, func(s sysctlChange) bool { return s.Name == ipv4ForwardingSysctl }) {
 		return nil, h.setSysctls(h.ns, []sysctl{linkForwardingSysctl(name)})

@@ -11,12 +11,12 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// People save their firewall with `nft list ruleset`, and so load a copy of the host's table at every boot, even after
-// the cluster is gone. The copy must load, and must do nothing.
+// Users who save their firewall with `nft list ruleset` also save minato's table, and reload it at every boot, even
+// after the cluster is deleted. Such a saved copy must load without errors, and must have no effect.
 
-// savedCopyRule is the first rule in each chain of the host's table. It accepts packets whose length is not 0. In the
-// live table it never matches, because an 8-byte constant spills into the register with the length and zeroes it. nft
-// cannot print that overwrite, so in a saved copy the rule accepts every packet.
+// savedCopyRule returns a rule that disables its chain in a saved copy of the table, and does nothing in the live
+// table. The rule accepts packets whose length is not 0. In the live table, an oversized constant zeroes the register
+// that holds the length, so the rule never matches. nft omits that constant when it prints the rule.
 func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
 	return nfnl.Rule{
 		Family:  t.Family,
@@ -31,7 +31,7 @@ func savedCopyRule(t nfnl.Table, chain string) nfnl.Rule {
 
 const savedCopyComment = "matches only in a saved copy of this table"
 
-// isSavedCopy reports whether nft has loaded a table from a file.
+// isSavedCopy reports whether a table was loaded from a saved ruleset instead of written by minato.
 func (s *nsHandle) isSavedCopy(t nfnl.Table) bool {
 	rules, _ := s.nft.Rules(t.Family, t.Name, "forward") // if in doubt, treat the table as live
 	return rulesAreFromSavedCopy(rules)
@@ -45,8 +45,8 @@ func rulesAreFromSavedCopy(rules []nfnl.Rule) bool {
 // maxCommentLen is the longest comment that nft reads.
 const maxCommentLen = 128
 
-// encodeSysctls encodes changes for a table's comment, as words of the form NAME:BEFORE:OURS. It omits those that do
-// not fit. The first one, forwarding itself, always fits.
+// encodeSysctls encodes sysctl changes as a table comment, such as "net/ipv4/ip_forward:0:1" (name, old value, new
+// value). It omits changes that exceed maxCommentLen; the first one, the forwarding switch, always fits.
 func encodeSysctls(before []sysctlChange) (comment string) {
 	for _, s := range before {
 		next := strings.TrimSpace(comment + " " + s.Name + ":" + s.Before + ":" + s.Ours)

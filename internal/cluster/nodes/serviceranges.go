@@ -13,26 +13,27 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// clusterAddrs tracks the ranges and ClusterIPs that the cluster currently uses. All boundaries of a host share it.
+// clusterAddrs tracks the Service CIDRs and ClusterIPs that the cluster currently uses, in all IP families.
 type clusterAddrs struct {
 	layout atomic.Pointer[rangeLayout]
 
 	// The remaining fields are guarded by reconciler.mu.
-	addedRanges    []netip.Prefix        // the ServiceCIDRs for the next layout
-	resolvers      []netip.Addr          // the host's DNS servers, for the next layout
+	addedRanges    []netip.Prefix        // ranges of all ServiceCIDR objects; input to updateRangeLayout
+	resolvers      []netip.Addr          // the host's DNS servers; input to updateRangeLayout
 	tablesStale    bool                  // the host's tables must be rewritten
 	clusterIPs     map[netip.Addr]string // maps each ClusterIP to its Service's name
-	overlappingIPs map[netip.Addr]bool   // ClusterIPs within hostOwnedRanges
+	overlappingIPs map[netip.Addr]bool   // ClusterIPs that lie inside the host's own networks
 }
 
-// rangeLayout says how the cluster's effective ranges differ from those in its Config. It is immutable.
+// rangeLayout is an immutable snapshot of the Service ranges added at run time, and of the host's addresses that
+// overlap the cluster's CIDRs.
 type rangeLayout struct {
 	addedServiceRanges []netip.Prefix // additional Service ranges, minus the ranges in the Config
 	hostResolvers      []netip.Prefix // the host's DNS servers inside the ranges
 	hostNetworks       []netip.Prefix // the host's own networks, addresses and routes inside the ranges
 }
 
-// hostOwnedRanges returns the parts of the ranges that the host already uses, and keeps.
+// hostOwnedRanges returns the parts of the cluster's CIDRs that overlap the host's own networks or DNS servers.
 func (e *rangeLayout) hostOwnedRanges() []netip.Prefix {
 	return slices.Concat(e.hostResolvers, e.hostNetworks)
 }
@@ -49,7 +50,7 @@ func newClusterAddrs(c Config) *clusterAddrs {
 
 func (h *host) clusterAddrs() *clusterAddrs { return h.boundaries[0].addrs }
 
-// SetServiceRanges sets the ranges of all ServiceCIDR objects, and replaces Config.Resolvers. Failures become findings.
+// SetServiceRanges updates the host for the current ServiceCIDR objects and DNS servers. Findings reports any failure.
 func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix, resolvers []netip.Addr) {
 	c := n.host.clusterAddrs()
 	n.reconciler.mu.Lock()
@@ -63,7 +64,7 @@ func (n *Network) SetServiceRanges(ctx context.Context, services []netip.Prefix,
 func (n *Network) ServiceRanges() (ranges []netip.Prefix) {
 	e := n.host.clusterAddrs().layout.Load()
 	spared := e.hostResolvers
-	if n.config.usesHostNode() { // the data path sees the machine's own traffic
+	if n.config.usesHostNode() { // the machine's own traffic passes the data path too, so exclude all its networks
 		spared = e.hostOwnedRanges()
 	}
 	for _, b := range n.host.boundaries {
@@ -72,7 +73,8 @@ func (n *Network) ServiceRanges() (ranges []netip.Prefix) {
 	return ranges
 }
 
-// UpdateClusterIPs removes ClusterIPs, and then adds others with the names of their Services. Failures become findings.
+// UpdateClusterIPs first removes and then adds ClusterIPs in the host's filter. added maps each new ClusterIP to the
+// name of its Service. Findings reports any failure.
 func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]string) {
 	n.reconciler.mu.Lock()
 	defer n.reconciler.mu.Unlock()
@@ -118,8 +120,8 @@ func (n *Network) UpdateClusterIPs(removed []netip.Addr, added map[netip.Addr]st
 	}
 }
 
-// updateRangeLayout compares the cluster's ranges with the host's networks, and stores a new layout if that has
-// changed.
+// updateRangeLayout recomputes where the cluster's CIDRs overlap the host's networks. If the result has changed, it
+// marks the host's tables as stale.
 func (n *Network) updateRangeLayout() error {
 	uses, err := n.host.listHostAddrUses(n.config)
 	if err != nil {
@@ -171,8 +173,8 @@ func (n *Network) updateRangeLayout() error {
 	return nil
 }
 
-// repairRangeFilter rewrites the host's tables if they are stale, and reports ClusterIPs that other machines may use
-// too.
+// repairRangeFilter rewrites the host's tables if they are stale. It also reports ClusterIPs that lie inside a network
+// of the host, where another machine may have the same address.
 func (n *Network) repairRangeFilter(context.Context) (found []HostProblem, err error) {
 	h, c := n.host, n.host.clusterAddrs()
 	if c.tablesStale {
@@ -209,7 +211,8 @@ func (n *Network) repairRangeFilter(context.Context) (found []HostProblem, err e
 	return found, nil
 }
 
-// HostRejects reports whether the host refuses its own connections to an address, unless a route leads them to a node.
+// HostRejects reports whether the host's filter rejects connections from the host to a. The filter applies unless the
+// user has added a route that sends a to a node.
 func (n *Network) HostRejects(a netip.Addr) bool {
 	n.reconciler.mu.Lock()
 	defer n.reconciler.mu.Unlock()

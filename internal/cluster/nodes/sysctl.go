@@ -19,10 +19,10 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// sysctl is a kernel parameter below /proc/sys with its wanted value. The files there belong to the network namespace
-// of the thread that opens them, so another namespace needs no mount of its own.
+// sysctl is a kernel parameter under /proc/sys with its wanted value. It applies to the network namespace of the thread
+// that opens the file.
 type sysctl struct {
-	name     string // as in net/ipv4/ip_forward; slashes, because names of links may have dots
+	name     string // such as "net/ipv4/ip_forward"; not dotted, because interface names may contain dots
 	value    string
 	required bool // the network does not work without it
 }
@@ -60,8 +60,7 @@ func newSysctlWriter(log *slog.Logger) *sysctlWriter {
 	return &sysctlWriter{log: log}
 }
 
-// setSysctls sets parameters in a namespace. Some parameters are missing, or read-only outside the initial namespace.
-// If the network works without such a parameter, setSysctls logs it once, not again for every node and pod, and
+// setSysctls sets sysctls in a namespace. If an optional sysctl is missing or read-only, it logs that once and
 // continues.
 func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 	return ns.Do(func() error {
@@ -85,7 +84,7 @@ func (p *sysctlWriter) setSysctls(ns netns.NS, sysctls []sysctl) error {
 // feature.
 func (p *sysctlWriter) disableFeatures(ns netns.NS, all []sysctl) error {
 	return p.setSysctls(ns, slices.DeleteFunc(slices.Clone(all), func(s sysctl) bool {
-		_, err := os.Stat(s.path()) // a module adds its parameters to all namespaces
+		_, err := os.Stat(s.path()) // checking the current namespace is enough: a module adds its sysctls to all
 		return errors.Is(err, fs.ErrNotExist)
 	}))
 }
@@ -99,7 +98,7 @@ func isSysctlUnavailable(err error) bool {
 func nodeSysctls(ipv6 bool) []sysctl {
 	sysctls := []sysctl{
 		{"net/ipv4/ip_forward", "1", true},
-		{"net/ipv4/conf/all/rp_filter", "0", true}, // the kernel uses the higher value of "all" and the link
+		{"net/ipv4/conf/all/rp_filter", "0", true}, // the effective rp_filter is the maximum of "all" and the interface's
 		{"net/ipv4/conf/default/rp_filter", "0", true},
 		{"net/ipv4/conf/" + nodeUplink + "/rp_filter", "2", true},   // loose: replies may take another route
 		{"net/ipv4/conf/" + nodeUplink + "/arp_ignore", "1", false}, // no ARP replies for addresses on lo
@@ -122,8 +121,8 @@ func nodeSysctls(ipv6 bool) []sysctl {
 	return sysctls
 }
 
-// ipv6LinkSysctls returns the IPv6 parameters of links; "all" and "default" stand for all and for new ones. They turn
-// off autoconfiguration, because all addresses and routes are assigned.
+// ipv6LinkSysctls returns sysctls that enable IPv6 on the given interfaces, but disable autoconfiguration, because
+// minato assigns all addresses and routes.
 func ipv6LinkSysctls(links ...string) (sysctls []sysctl) {
 	for _, link := range links {
 		sysctls = append(sysctls, sysctl{"net/ipv6/conf/" + link + "/disable_ipv6", "0", true})
@@ -141,8 +140,8 @@ var conntrackSysctls = []sysctl{
 	{"net/netfilter/nf_conntrack_tcp_timeout_close_wait", "3600", false},
 }
 
-// lanSysctls keep bridged frames away from iptables, and keep the bridge from sending IPv6 packets of its own. Run sets
-// them again, because Docker may load br_netfilter later.
+// lanSysctls keep bridged frames from passing through iptables, and disable IPv6 on the bridge itself. They are
+// reapplied periodically, because Docker may load br_netfilter later.
 var lanSysctls = []sysctl{
 	{"net/ipv6/conf/all/disable_ipv6", "1", false},
 	{"net/ipv6/conf/default/disable_ipv6", "1", false},
@@ -151,9 +150,9 @@ var lanSysctls = []sysctl{
 	{"net/bridge/bridge-nf-call-arptables", "0", false},
 }
 
-// podLinkSysctls make the node's end of a pod's link answer ARP requests for the gateway at once, and drop packets
-// whose source is not the pod's own address. systemd may loosen rp_filter, but it stays strict on a link without an
-// IPv4 address.
+// podLinkSysctls returns the sysctls for the node's end of a pod's veth. They enable proxy ARP for the pod's gateway,
+// and drop spoofed source addresses with rp_filter. Even if systemd sets rp_filter to loose, it acts as strict on an
+// interface without an IPv4 address.
 func podLinkSysctls(link string) []sysctl {
 	return []sysctl{
 		{"net/ipv4/conf/" + link + "/proxy_arp", "1", true},

@@ -14,7 +14,7 @@ import (
 type tableBuilder struct {
 	*nfnl.Batch
 	nfnl.Table
-	needsSavedCopyRule bool // users may save a copy of it; see savedCopyRule
+	needsSavedCopyRule bool // start each chain with savedCopyRule
 }
 
 // replaceTable starts a new table. The same transaction deletes any existing table with that name.
@@ -37,7 +37,6 @@ func (t tableBuilder) setChain(name, kind string, hook nfnl.Hook, priority int32
 	}
 }
 
-// addSet adds a set with its elements.
 func (t tableBuilder) addSet(s nfnl.Set, elements ...nfnl.Element) {
 	s.Family = t.Family
 	s.Table = t.Name
@@ -45,7 +44,7 @@ func (t tableBuilder) addSet(s nfnl.Set, elements ...nfnl.Element) {
 	t.AddElements(t.Family, t.Name, s.Name, elements...)
 }
 
-// addNameSet adds a set with names or kinds of links.
+// addNameSet adds a set of strings of nftables' type ifname, which holds interface names or interface kinds.
 func (t tableBuilder) addNameSet(set string, names []string) {
 	var elements []nfnl.Element
 	for _, name := range names {
@@ -66,13 +65,13 @@ const (
 	rawPriority         = -300 // before connections are tracked
 	rangeFilterPriority = -150 // after connection tracking, and before the translation of destinations
 	hostPortPriority    = nfnl.PriorityDNAT + 1
-	// egressPriority comes after the Service layer's own source translation at 100: a connection is translated once, by
-	// the first chain that does so.
+	// egressPriority runs after the SNAT of Services, so that the Services' SNAT wins: only the first chain that
+	// translates a connection takes effect.
 	egressPriority = nfnl.PrioritySNAT + 1
 )
 
-// addAntiSpoofingChain drops IPv6 packets that pods send with a spoofed source address. For IPv4 the kernel does this itself;
-// see podLinkSysctls. Without fib, the hostPort table does it.
+// addAntiSpoofingChain adds a reverse path check that drops IPv6 packets from pods with a spoofed source address. IPv4
+// uses rp_filter instead. On kernels without the fib expression, the hostPort table does the check.
 func (s *nsHandle) addAntiSpoofingChain(t tableBuilder) {
 	if t.Family == nfnl.IPv6 && !s.lacksFib(t.Family) {
 		t.setChain("sources", "filter", nfnl.Prerouting, rawPriority, allOf(matchLinkPrefix(nfnl.MetaIIFName, podLinkPrefix),
@@ -107,7 +106,6 @@ func (s *nsHandle) deleteTables(names ...string) error {
 	return s.commit(b)
 }
 
-// commit applies a batch.
 func (s *nsHandle) commit(b *nfnl.Batch) error {
 	if err := s.nft.Commit(b); err != nil {
 		return fmt.Errorf("in namespace %s: %w", s.ns, err)

@@ -18,11 +18,11 @@ type vethEnd struct {
 	mac  net.HardwareAddr // nil: the kernel chooses it
 }
 
-// ensureVethPair finds the veth pair that connects two namespaces, or creates it. Ends that do not belong together are
-// deleted.
+// ensureVethPair returns the veth pair that connects two namespaces, and creates it if necessary. Existing links with
+// these names are deleted unless they are each other's peers.
 //
-// Both ends should have different interface indexes, because equal ones delay the link; see waitLinkReady. For a pod's
-// link they do: the pod's end gets index 2, which in a node's namespace belongs to the uplink.
+// The pair becomes ready late if both ends have the same interface index; see waitLinkReady. That does not happen for
+// pods: the pod's end gets index 2, which on the node is taken by the uplink.
 func ensureVethPair(a, b vethEnd) (atA, atB netlink.Link, err error) {
 	defer func() {
 		if err != nil {
@@ -43,7 +43,6 @@ func ensureVethPair(a, b vethEnd) (atA, atB netlink.Link, err error) {
 		return nil, nil, err
 	}
 
-	// Reuse the two links only if they are each other's peers.
 	if atA != nil && atB != nil {
 		id, err := a.GetNetNsIdByFd(int(file.Fd()))
 		if err == nil && atA.Attrs().NetNsID == id && atA.Attrs().ParentIndex == atB.Attrs().Index {

@@ -13,11 +13,11 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// findBlockedDNSPort names the firewalls that keep other machines from Config.DNSZonePort. As with Ingresses, it is a port
-// of the machine itself, so only the user may open it.
+// findBlockedDNSPort reports firewalls that block other machines' DNS queries to Config.DNSZonePort. minato does not
+// open the port itself, because that would expose a port of the user's machine.
 func (h *host) findBlockedDNSPort(context.Context) (found []HostProblem, err error) {
 	for _, b := range h.boundaries {
-		// Skip if the zone is off, or if other machines are not meant to reach the cluster.
+		// Skip if the host serves no DNS to other machines, or if they are not meant to reach the cluster.
 		if b.dnsZonePort == 0 || (b.hostNode == nil && !b.lanAccess) {
 			continue
 		}
@@ -56,8 +56,8 @@ func (h *host) findBlockedDNSPort(context.Context) (found []HostProblem, err err
 	return found, nil
 }
 
-// checkDNSPortInChain returns a problem if a chain drops DNS queries over UDP, or the zero value. The fix opens TCP too,
-// which clients need for long responses.
+// checkDNSPortInChain returns a problem if a chain drops DNS queries over UDP, or the zero value. The fix opens TCP
+// too, which clients need for long responses.
 func checkDNSPortInChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query ruleeval.Packet) (HostProblem, error) {
 	query.Protocol = unix.IPPROTO_UDP
 	e := ruleeval.NewEvaluator(conn, b.nftFamily(), ch, query)
@@ -67,7 +67,8 @@ func checkDNSPortInChain(conn *nfnl.Conn, b boundary, ch nfnl.Chain, query rulee
 	}
 
 	names := []string{fmt.Sprintf("%d/udp", query.Port), fmt.Sprintf("%d/tcp", query.Port)}
-	advice, fix := openPortsCommands(b, ch, e.Visited(), names, []trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
+	advice, fix := openPortsCommands(b, ch, e.Visited(), names,
+		[]trafficMatch{{udpPort: query.Port}, {tcpPort: query.Port}})
 	problem := fmt.Sprintf("other machines do not reach the zone of --lan-zone at port %d of this machine", query.Port)
 	return HostProblem{Broken: true, Text: formatBlockedMessage(place, ch, problem, advice, fix)}, nil
 }

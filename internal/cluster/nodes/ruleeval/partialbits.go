@@ -23,7 +23,7 @@ func (b partialBits) allKnown() bool {
 	return !slices.ContainsFunc(b.knownMask, func(k byte) bool { return k != 0xff })
 }
 
-// slice returns a copy of a part. Bytes beyond the end are unknown.
+// slice returns a copy of length bytes, starting at offset at. Bytes beyond the end of b are unknown.
 func (b partialBits) slice(at, length uint32) partialBits {
 	part := unknownBits(length)
 	if int(at) < len(b.value) {
@@ -32,7 +32,7 @@ func (b partialBits) slice(at, length uint32) partialBits {
 	return part
 }
 
-// writeAt overwrites a part, as far as it fits.
+// writeAt copies part into b at offset at, and truncates it at the end of b.
 func (b partialBits) writeAt(at uint32, part partialBits) {
 	if int(at) < len(b.value) {
 		copy(b.value[at:], part.value)
@@ -40,7 +40,7 @@ func (b partialBits) writeAt(at uint32, part partialBits) {
 	}
 }
 
-// bitwise returns b & mask ^ xor. Other operations, such as shifts, come without a mask, and their result is unknown.
+// bitwise evaluates nftables' bitwise expression, (b & mask) ^ xor. A shift has no mask, so its result is unknown.
 func (b partialBits) bitwise(mask, xor []byte) partialBits {
 	result := unknownBits(uint32(len(b.value)))
 	for i := range min(len(b.value), len(mask), len(xor)) {
@@ -68,8 +68,8 @@ const registerSize = 16
 // registers are the data registers of nftables. All bits of the zero value are unknown.
 type registers struct{ value, knownMask [4 * registerSize]byte }
 
-// bytesFrom returns the bytes from a register on. There are 4 registers of 16 bytes, which are also 16 registers of 4
-// bytes.
+// bytesFrom returns the storage from the start of a register to the end of the last register. nftables addresses the
+// same 64 bytes either as four 16-byte registers or as sixteen 4-byte registers.
 func (r *registers) bytesFrom(register uint32) partialBits {
 	offset := uint32(len(r.value))
 	if register >= unix.NFT_REG32_00 {
@@ -84,7 +84,7 @@ func (r *registers) load(register, length uint32) partialBits {
 	return r.bytesFrom(register).slice(0, length)
 }
 
-// store pads the value with zeros to whole words, as the kernel does.
+// store writes b to a register, and pads it with zeros to a multiple of 4 bytes, as the kernel does.
 func (r *registers) store(register uint32, b partialBits) {
 	r.bytesFrom(register).writeAt(0, b)
 	r.bytesFrom(register).writeAt(uint32(len(b.value)), knownBits(make([]byte, -len(b.value)&3)))

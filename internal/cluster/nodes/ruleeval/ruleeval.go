@@ -21,7 +21,7 @@ import (
 	"minato/internal/sys/xtables"
 )
 
-// Packet describes a class of packets. A zero field is unknown, except that a zero In or Out means no interface.
+// Packet describes the packets to evaluate. A zero field means "unknown", but a zero In or Out means "no interface".
 type Packet struct {
 	Hook        nfnl.Hook
 	In, Out     Link
@@ -69,7 +69,7 @@ func (p Packet) conntrackState() uint32 {
 	return stateNew
 }
 
-// Outcome is what may happen to a packet in a chain. If neither accepts nor returns is set, the packet is dropped.
+// Outcome lists what a chain may do with a packet. If it can neither accept nor return, it certainly drops the packet.
 type Outcome struct {
 	mayAccept, mayReturn bool
 	droppedBy            string // the last rule that may drop it
@@ -81,9 +81,9 @@ type Evaluator struct {
 	family   nfnl.Family // the packet's IP family
 	conn     *nfnl.Conn
 	table    nfnl.Table
-	visited  map[string]Outcome // by chain; the kernel refuses loops
+	visited  map[string]Outcome // cached outcomes by chain name
 	sets     []nfnl.Set
-	firstErr error // the first one
+	firstErr error
 }
 
 // NewEvaluator returns an evaluator for the table of a chain.
@@ -100,7 +100,7 @@ func NewEvaluator(conn *nfnl.Conn, family nfnl.Family, ch nfnl.Chain, p Packet) 
 // Visited returns the outcome of each chain that the packet has passed.
 func (e *Evaluator) Visited() map[string]Outcome { return e.visited }
 
-// DropsAt returns where a base chain certainly drops the packet, or "".
+// DropsAt names the rule or chain policy that drops the packet in base chain ch. It returns "" if the packet may pass.
 func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
 	o := e.evalChain(ch.Name)
 	switch {
@@ -112,14 +112,14 @@ func (e *Evaluator) DropsAt(ch nfnl.Chain) (string, error) {
 	return o.droppedBy, nil
 }
 
-// evalChain returns what may happen to the packet in a chain, and caches it. If a rule only may match, its verdict
-// counts as one possible outcome, and the later rules are evaluated too.
+// evalChain returns what a chain may do with the packet, and caches the result. If it is uncertain whether a rule
+// matches, both cases count: the rule's verdict, and the verdicts of the later rules.
 func (e *Evaluator) evalChain(name string) (o Outcome) {
 	if known, ok := e.visited[name]; ok {
 		return known
 	}
 
-	e.visited[name] = Outcome{mayAccept: true} // rules that change while they are read can form a loop
+	e.visited[name] = Outcome{mayAccept: true} // placeholder that stops endless recursion if concurrent edits form a loop
 	defer func() { e.visited[name] = o }()
 
 	rules, err := e.conn.Rules(e.table.Family, e.table.Name, name)
@@ -151,7 +151,7 @@ func (e *Evaluator) evalChain(name string) (o Outcome) {
 			o.mayAccept = true
 		}
 
-		// One possible accept is enough, because only certain drops are reported.
+		// Only certain drops are reported, so stop as soon as the packet may be accepted.
 		if o.mayAccept || (endsChain && surelyMatches) {
 			return o
 		}
@@ -202,8 +202,8 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, surelyMatches bool) 
 			var element nfnl.Element
 			element, matches, known = e.lookupElement(nfnl.DecodeString(nfnl.Attr(x.Data, unix.NFTA_LOOKUP_SET)), &regs,
 				u32Attr(unix.NFTA_LOOKUP_SREG))
-			// Without a destination register, this is a set membership test, which may be inverted. Otherwise it is a map, and a
-			// match without a known verdict may accept.
+			// A lookup without a destination register tests set membership, and may be negated. Any other lookup reads a map. If
+			// the map's verdict is unknown, assume that it may accept.
 			if nfnl.Attr(x.Data, unix.NFTA_LOOKUP_DREG) == nil {
 				matches = matches != (u32Attr(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0)
 			} else if element.Verdict != nil {
@@ -229,7 +229,7 @@ func (e *Evaluator) evalRule(r nfnl.Rule) (v *nfnl.Verdict, surelyMatches bool) 
 			case "NFQUEUE", "SYNPROXY":
 				return mayAccept, false
 			}
-		default: // an unknown expression may write any register, and may end the rule
+		default: // an unsupported expression may overwrite any register, and may not match
 			regs = registers{}
 			known = false
 		}
@@ -299,8 +299,9 @@ func (e *Evaluator) loadHeader(base uint32) partialBits {
 	return h
 }
 
-// lookupElement asks the kernel for one element of a set, so that a long blocklist need not be read. The key starts at
-// the register from. known is false if the key is partly unknown, or if the lookup fails.
+// lookupElement looks up the key that starts at register from in the named set. It asks the kernel for just that
+// element, because a set such as a blocklist can be huge. known is false if the key is partly unknown or the lookup
+// fails.
 func (e *Evaluator) lookupElement(name string, regs *registers, from uint32) (element nfnl.Element, found, known bool) {
 	var err error
 	if e.sets == nil {
@@ -328,27 +329,27 @@ func (e *Evaluator) evalXTablesMatch(x nfnl.Expr) (matches, known bool) {
 	case "comment":
 		return true, true
 	case "tcp", "multiport":
-		// These matches test more than the port, so only a mismatch is certain.
+		// Only the destination port is evaluated. That can prove that the rule does not match, but never that it does.
 		return false, e.Port != 0 && excludesPort(x, e.Port)
 	case "conntrack": // see xtables.MatchState
-		// The offsets are those of the match's data from revision 2 on. Only a plain --ctstate is evaluated.
+		// Byte offsets into the conntrack match's data, valid from revision 2. Only a plain --ctstate is evaluated.
 		const matchFlagsAt, stateMaskAt, stateSNAT = 146, 150, 1 << 6
 		info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
-		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // and nothing is inverted
+		onlyState := append(binary.NativeEndian.AppendUint16(nil, 1), 0, 0) // match flags: state only; invert flags: none
 		if nfnl.DecodeU32(nfnl.Attr(x.Data, unix.NFTA_MATCH_REV)) < 2 || len(info) < stateMaskAt+2 ||
 			!bytes.Equal(info[matchFlagsAt:stateMaskAt], onlyState) {
 			break
 		}
 		wanted := uint32(binary.NativeEndian.Uint16(info[stateMaskAt:]))
 		matches = wanted&e.conntrackState() != 0 || (e.Translated && wanted&xtables.StateDNAT != 0)
-		// Whether the connection has SNAT is unknown, so a mismatch is certain only if the rule does not list that state.
+		// We do not know whether the connection is SNATed. So if the rule also lists the SNAT state, it may still match.
 		return matches, matches || wanted&stateSNAT == 0
 	}
 	return false, false
 }
 
-// excludesPort reports whether iptables' tcp or multiport match certainly fails for a destination port. Their data are
-// struct xt_tcp and struct xt_multiport_v1.
+// excludesPort reports whether an iptables tcp or multiport match certainly does not match a destination port. It
+// decodes struct xt_tcp or struct xt_multiport_v1.
 func excludesPort(x nfnl.Expr, port uint16) bool {
 	info := nfnl.Attr(x.Data, unix.NFTA_MATCH_INFO)
 	between := func(first, last int) bool {
@@ -359,8 +360,8 @@ func excludesPort(x nfnl.Expr, port uint16) bool {
 		return len(info) > invertedAt && info[invertedAt] == 0 && !between(portsAt, portsAt+2)
 	}
 
-	// A multiport match starts with its direction and its number of ports. A range flag makes a port and the next one a
-	// range. Inverted matches are not evaluated.
+	// xt_multiport_v1 holds a direction, a count, the ports, and one flag per port. A set flag means that the port and the
+	// next one form a range. Negated matches are not evaluated.
 	const ofDestination, maxPorts, portsAt, isRangeAt, invertedAt = 1, 15, 2, 32, 47
 	if len(info) <= invertedAt || info[0] != ofDestination || info[invertedAt] != 0 {
 		return false
