@@ -14,11 +14,11 @@ import (
 	kubecontainer "k8s.io/kubernetes/pkg/kubelet/container"
 )
 
-// acceptPollInterval is how often waitPendingConnsAccepted checks for pending connections.
 const acceptPollInterval = 10 * time.Millisecond
 
-// waitPendingConnsAccepted waits until the pod has accepted all pending TCP connections, or ctx is done. The kernel resets pending
-// connections when their listener is closed, and many servers close it as soon as they get the stop signal.
+// waitPendingConnsAccepted waits until the pod has accepted all pending TCP connections, or ctx is done. The kernel
+// resets pending connections when their listener is closed, and many servers close it as soon as they get the stop
+// signal.
 func (s *containerStopper) waitPendingConnsAccepted(ctx context.Context, observed *kubecontainer.PodStatus) {
 	proc, err := s.sandboxProcDir(ctx, observed)
 	for err == nil {

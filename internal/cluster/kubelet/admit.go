@@ -24,7 +24,7 @@ type admission struct {
 	handlers     []lifecycle.PodAdmitHandler
 	getNode      func(ctx context.Context, cached bool) (*v1.Node, error)
 	admittedPods func() []*v1.Pod // returns the admitted pods that have not finished
-	mu           sync.Mutex       // held while a pod is admitted: two pods must not both get the last free resources
+	mu           sync.Mutex       // serializes admissions, so that two pods cannot claim the same free resources
 }
 
 func newAdmission(ctx context.Context, disk lifecycle.PodAdmitHandler) (*admission, error) {
@@ -89,14 +89,14 @@ func (a *admission) checkNewPod(ctx context.Context, pod *v1.Pod) (result lifecy
 	return result, nil
 }
 
-// runHandlers runs the admission handlers, and checks that pod fits on the node beside the pods in others. It returns
+// runHandlers runs the admission handlers, and checks that the node has room for pod in addition to others. It returns
 // the first rejection, if any.
 func (a *admission) runHandlers(
 	ctx context.Context, pod *v1.Pod, others []*v1.Pod, node *v1.Node,
 ) lifecycle.PodAdmitResult {
 	getNode := func(context.Context, bool) (*v1.Node, error) { return node, nil }
 	attributes := &lifecycle.PodAdmitAttributes{Pod: pod, OtherPods: others, Operation: lifecycle.AddOperation}
-	// Upstream's handler checks the fit. The stub and the empty callback turn off preemption and device plugins.
+	// Upstream's predicate handler checks that the pod fits on the node. Pass it no-ops for preemption and device plugins.
 	fits := lifecycle.NewPredicateAdmitHandler(getNode, lifecycle.NewAdmissionFailureHandlerStub(),
 		func(*schedulerframework.NodeInfo, *lifecycle.PodAdmitAttributes) error { return nil })
 

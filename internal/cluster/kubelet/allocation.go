@@ -101,15 +101,15 @@ func (r *podResizer) loadAllocation(pod *v1.Pod, observed *kubecontainer.PodStat
 	return nil
 }
 
-// inferAllocation sets the allocation of a pod that has no saved one. The spec may have changed while minato was down,
-// so a running container counts with the resources that it was created with.
+// inferAllocation reconstructs the allocation of a pod that has no saved one. For a running container, it uses the
+// resources that the container was created with, because the spec may have changed while minato was down.
 func (r *podResizer) inferAllocation(pod *v1.Pod, observed *kubecontainer.PodStatus) error {
 	a := newAllocation(pod, nil)
 	for _, s := range observed.ActiveContainerStatuses {
 		_, allocated := a.Containers[s.Name]
 		if allocated && s.State == kubecontainer.ContainerStateRunning && s.Resources != nil {
 			a.Containers[s.Name] = withCreatedResources(s.Resources, a.Containers[s.Name])
-			a.Pod = nil // a pod that started with pod-level resources would have a saved allocation
+			a.Pod = nil // the pod started without pod-level resources, or its allocation would have been saved
 		}
 	}
 
@@ -119,7 +119,7 @@ func (r *podResizer) inferAllocation(pod *v1.Pod, observed *kubecontainer.PodSta
 	}
 
 	r.allocation.Store(a)
-	r.cgroupResources = podResources(a.applyTo(pod)) // no resize was applied, so the pod's cgroup needs no update
+	r.cgroupResources = podResources(a.applyTo(pod)) // the pod was never resized, so its cgroup still matches
 	return nil
 }
 
@@ -140,8 +140,8 @@ func (r *podResizer) saveAllocation(a *allocation) error {
 	return nil
 }
 
-// overlayActuatedResources updates the observed status of each container that was resized in place. The runtime only
-// reports the resources that a container was created with.
+// overlayActuatedResources corrects the resources in observed for containers that were resized in place. The runtime
+// reports only the resources that a container was created with.
 func (r *podResizer) overlayActuatedResources(observed *kubecontainer.PodStatus) {
 	a := r.allocation.Load()
 	if a == nil {

@@ -21,7 +21,7 @@ func toMonotonic(recorded time.Time) time.Time {
 // doubled each time up to 300 s, and starts over after 10 minutes without a failure (doBackOff of
 // pkg/kubelet/kuberuntime).
 type restartBackOff struct {
-	imageAndResources string // image and resources; a change resets the back-off, as upstream
+	imageAndResources string // a change of these resets the back-off, as in upstream
 	delay             time.Duration
 	restartedAt       time.Time
 	lastExitedID      kubecontainer.ContainerID // the last instance that exited
@@ -31,7 +31,7 @@ type restartBackOff struct {
 // tryRestart reports whether the container may restart after its last instance exited, and when the restart is due. If
 // it may, tryRestart records the restart and increases the delay.
 func (b *restartBackOff) tryRestart(last *kubecontainer.Status) (due time.Time, ok bool) {
-	// Convert the exit time only once per instance, so that a later change of the system clock cannot move it.
+	// Convert the exit time to the monotonic clock only once, so that a later change of the system clock cannot move it.
 	if last.ID != b.lastExitedID {
 		b.lastExitedID = last.ID
 		b.exitedAt = toMonotonic(last.FinishedAt)

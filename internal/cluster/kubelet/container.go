@@ -159,7 +159,7 @@ func shareTargetPIDNamespace(
 func (g *podConfigGenerator) nextAttempt(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus) (int, error) {
 	s := status.FindContainerStatusByName(c.Name)
 	switch {
-	// The instance was never started and has just been removed, so its number is reused.
+	// This container was created but never started, and has just been removed. Reuse its attempt number.
 	case s != nil && s.State == kubecontainer.ContainerStateCreated:
 		return s.RestartCount, nil
 	case s != nil:

@@ -90,9 +90,9 @@ func (d *desiredPod) interruptSync(ctx context.Context) {
 	}
 }
 
-// isAdmitted reports whether the pod was admitted, and so uses resources of the node. A start time in the status shows
-// that this or an earlier process admitted the pod. A pod that is gone from the API no longer counts, because its
-// replacement may arrive before the cleanup has finished.
+// isAdmitted reports whether the pod counts against the node's resources. A pod with a start time in its status was
+// admitted, possibly before minato restarted. A pod that is gone from the API no longer counts, so that its replacement
+// need not wait for the cleanup.
 func (d *desiredPod) isAdmitted() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -132,7 +132,7 @@ func (d *desiredPod) notifyObjectChanged(kind volumes.Kind, namespace, name stri
 	}
 }
 
-// takeVolumesStale reports whether an object that the pod uses has changed since the last call.
+// takeVolumesStale reports whether a ConfigMap or Secret that the pod uses has changed since the last call.
 func (d *desiredPod) takeVolumesStale() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

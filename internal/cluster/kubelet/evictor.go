@@ -26,15 +26,14 @@ import (
 const (
 	// diskCheckInterval is how often the free disk space is checked. A pod can write gigabytes within seconds.
 	diskCheckInterval = time.Second
-	// storageCheckInterval is how often pods with storage limits are measured, which walks through all their files.
+	// storageCheckInterval is how often pods with storage limits are measured. Measuring walks all their files.
 	storageCheckInterval = 10 * time.Second
 	// pressureTransitionDelay is how long nodes keep the condition DiskPressure after the disk was last nearly full.
 	pressureTransitionDelay = 5 * time.Minute
 	// layerRemovalTimeout is how long to wait for containerd, which frees disk space some time after removing a container.
 	layerRemovalTimeout = 10 * time.Second
-	// maxEvictionThreshold caps the free space, in bytes, below which pods are evicted. Upstream's thresholds are
-	// percentages, which suit a dedicated disk. On a large disk that the user's own files fill, they would evict pods
-	// while plenty of space is left.
+	// maxEvictionThreshold is the most free space, in bytes, at which pods are still evicted. Upstream uses only
+	// percentages, which on a large, mostly full disk would evict pods while many gigabytes are left.
 	maxEvictionThreshold = 2 << 30
 )
 
@@ -43,8 +42,8 @@ var errNoDiskStats = errors.New("cannot read the free space of the disk")
 // Evictor evicts pods that exceed their storage limits. When the disk is nearly full, it also evicts the pods that use
 // the most space.
 //
-// It wraps upstream's eviction manager. All nodes share a disk, so they share one Evictor. With one for each node, the
-// largest pod of every node would be evicted, however small.
+// It wraps upstream's eviction manager. All nodes share one disk, and so one Evictor. Separate Evictors would each
+// evict their own node's largest pod, even a tiny one.
 type Evictor struct {
 	readDiskStats func() *stats.FsStats // returns nil if the disk cannot be read
 	log           *slog.Logger
@@ -103,7 +102,8 @@ func newEvictor(readDiskStats func() *stats.FsStats, images eviction.ImageGC, lo
 
 	config := eviction.Config{PressureTransitionPeriod: pressureTransitionDelay, Thresholds: thresholds}
 	const enforceStorageLimits = true
-	e.manager, e.admitHandler = eviction.NewManager(diskSummaryProvider{e}, config, e.evictPod, images, e, evictionEventRecorder{e},
+	e.manager, e.admitHandler = eviction.NewManager(diskSummaryProvider{e}, config, e.evictPod,
+		images, e, evictionEventRecorder{e},
 		&v1.ObjectReference{}, clock.RealClock{}, enforceStorageLimits)
 	return e, nil
 }
@@ -132,7 +132,6 @@ func (e *Evictor) listNodes() []evictorNode {
 	return slices.Clone(e.nodes)
 }
 
-// hasDiskPressure reports whether the nodes have DiskPressure.
 func (e *Evictor) hasDiskPressure() bool { return e != nil && e.manager.IsUnderDiskPressure() }
 
 // Admit refuses pods while there is DiskPressure.
@@ -163,7 +162,7 @@ func (e *Evictor) isBelowThreshold(disk *stats.FsStats) bool {
 
 // evictPod is the eviction manager's callback. It passes the eviction on to the pod's worker.
 func (e *Evictor) evictPod(pod *v1.Pod, _ bool, _ *int64, updateStatus func(*v1.PodStatus)) error {
-	// The manager passes the reason for the eviction only through updateStatus, so apply that to a copy.
+	// The eviction manager reveals its reason only by writing it into a status, so let it write into a copy.
 	status := pod.Status.DeepCopy()
 	updateStatus(status)
 
@@ -202,7 +201,7 @@ func (e *Evictor) DeleteAllUnusedContainers(ctx context.Context) error {
 		}
 	}
 
-	if removed > 0 { // containerd frees the disk some time later
+	if removed > 0 { // containerd frees the space asynchronously, so wait for it
 		_ = wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, layerRemovalTimeout, true,
 			func(context.Context) (bool, error) { return !e.isDiskLow(), nil })
 	}
@@ -229,7 +228,7 @@ func (s diskSummaryProvider) Get(ctx context.Context, _ bool) (*stats.Summary, e
 	summary := &stats.Summary{Node: stats.NodeStats{
 		Fs:               disk,
 		Runtime:          &stats.RuntimeStats{ImageFs: disk, ContainerFs: disk},
-		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}}, // or the manager logs an error
+		SystemContainers: []stats.ContainerStats{{Name: stats.SystemContainerPods}}, // required, or upstream logs an error
 	}}
 
 	limitsCheckDue := !time.Now().Before(s.nextStorageCheckAt)
@@ -261,8 +260,8 @@ func (s diskSummaryProvider) GetCPUAndMemoryStats(ctx context.Context) (*stats.S
 func (diskSummaryProvider) HasDedicatedImageFs(context.Context) (bool, error)     { return false, nil }
 func (diskSummaryProvider) HasDedicatedContainerFs(context.Context) (bool, error) { return false, nil }
 
-// evictionEventRecorder records the eviction manager's node Events on every node. It drops Events about pods, which their workers
-// record.
+// evictionEventRecorder records the eviction manager's node Events on every node. It drops Events about pods, which
+// their workers record.
 type evictionEventRecorder struct{ *Evictor }
 
 func (n evictionEventRecorder) Event(_ runtime.Object, kind, reason, message string) {

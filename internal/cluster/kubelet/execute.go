@@ -15,8 +15,8 @@ import (
 )
 
 // executePlan performs the planned actions. It returns the delay until a container in back-off or a failed resize may
-// be retried, or 0 if there is none. A container that fails to start is not an error; the reason is recorded in
-// w.starts.waiting.
+// be retried, or 0 if there is none. A container that fails to start is not an error; the reason appears in the pod's
+// status instead.
 func (w *worker) executePlan(
 	ctx context.Context, observed *kubecontainer.PodStatus, plan podActions,
 ) (retryDelay time.Duration, err error) {
@@ -109,8 +109,8 @@ func (w *worker) ensureSandbox(
 		status:  observed,
 	}
 	if !plan.createSandbox {
-		// Keep the existing sandbox. If a resize is unfinished, a container that starts now gets its new resources at once,
-		// so the pod's cgroup needs the higher limits first.
+		// Keep the existing sandbox. During a resize, a container starts with its new resources, so first raise the limits of
+		// the pod's cgroup to make room for them.
 		if w.resizer.needsLimitsUpdate(w.pod) {
 			if err := w.resizer.raiseLimits(w.pod); err != nil {
 				w.log.Warn("raising the pod's cgroup limits failed", "pod", w.id, "error", err)

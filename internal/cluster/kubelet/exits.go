@@ -16,7 +16,7 @@ import (
 const (
 	fastRelistInterval    = 100 * time.Millisecond // right after a container has exited
 	defaultRelistInterval = time.Second            // like upstream
-	slowRelistInterval    = 10 * time.Second       // while Config.WatchExits reports exits
+	slowRelistInterval    = 10 * time.Second       // when exit events make polling only a fallback
 
 	// fastRelistDuration is how long fastRelistInterval applies after an exit.
 	fastRelistDuration = time.Second
@@ -31,7 +31,7 @@ type runtimeWatcher struct {
 
 	exited          wake.Signal
 	mu              sync.Mutex
-	fastRelistUntil time.Time // until this time, the runtime's list may still miss a reported exit
+	fastRelistUntil time.Time // poll quickly until then, because the runtime's list lags behind exit events
 }
 
 // run calls onPodChanged for each pod whose sandboxes or containers change, until ctx is done.
@@ -54,7 +54,7 @@ func (w *runtimeWatcher) run(ctx context.Context) {
 			previous = current
 		}
 
-		// Polling can slow down while followExits reports the exits, unless the last list failed.
+		// Poll less often if the runtime reports exits as events. But retry a failed list at the normal rate.
 		exitsReported := w.watchExits != nil && err == nil
 		select {
 		case <-ctx.Done():
@@ -65,7 +65,7 @@ func (w *runtimeWatcher) run(ctx context.Context) {
 	}
 }
 
-// notifyChangedPods calls onPodChanged for each pod whose fingerprint is new, different or gone.
+// notifyChangedPods compares two results of podFingerprints, and calls onPodChanged for each pod that differs.
 func (w *runtimeWatcher) notifyChangedPods(previous, current map[types.UID]string) {
 	for uid, state := range current {
 		if previous[uid] != state {

@@ -50,7 +50,7 @@ type Config struct {
 	NodeName  string
 	Addresses []netip.Addr // the node's addresses, primary first; at most one per IP family
 	Netns     netns.NS     // the node's network namespace; the zero value is the host's
-	// Listen, optional, opens the port at address, in Netns.
+	// Listen, optional, creates the listener for the kubelet's HTTPS server. The default listens in Netns.
 	Listen   func(ctx context.Context, address string) (net.Listener, error)
 	PodCIDRs []string // optional: set on the Node object if it has no pod CIDRs yet
 	Labels   map[string]string
@@ -74,13 +74,13 @@ type Config struct {
 	// WaitPodWithdrawn, optional, blocks until no node sends new connections to a terminating pod. It returns at once for
 	// a pod that no Service selects, and returns an error if ctx is done first.
 	WaitPodWithdrawn func(ctx context.Context, namespace, name string) error
-	// WaitDataplaneSynced, optional, blocks until the data plane of every node has caught up with the API. Right after
-	// startup, the data plane still has the state of an earlier process. It is called at most once.
+	// WaitDataplaneSynced, optional, blocks until every node has replaced the Service rules left by the previous minato
+	// process with current ones. It is called at most once.
 	WaitDataplaneSynced func(ctx context.Context) error
 
 	ClusterDNS     []netip.Addr
 	ClusterDomain  string
-	HostResolvConf string // optional: /etc/resolv.conf
+	HostResolvConf string // optional: /etc/resolv.conf by default
 
 	ServingCert func() *tls.Certificate // valid for the node's address and name
 	ClientCA    *x509.CertPool          // verifies client certificates; members of system:masters have full access
@@ -92,11 +92,12 @@ type Config struct {
 	// StateDir.
 	ManifestDir string
 	SeccompDir  string // optional: holds seccomp profiles of type Localhost; nodes may share it
-	CgroupRoot  string // "/minato-NAME"
+	CgroupRoot  string // parent cgroup of all pods, such as "/minato-NAME"
 
 	Evictor *Evictor // optional: without it, no pod is evicted for its disk usage
 
-	// OnStartCheck, optional, is called every few seconds with the reason why no pod can start, or with nil.
+	// OnStartCheck, optional, is called every few seconds. It gets an error if the node cannot start any pod, and nil
+	// otherwise.
 	OnStartCheck func(error)
 	// RuntimeDirs and RuntimeBinaries, optional, are the directories and binaries that the runtime needs to start any pod.
 	RuntimeDirs, RuntimeBinaries []string
@@ -149,8 +150,8 @@ func New(cfg Config) (*Kubelet, error) {
 	}
 	node := newNodeUpdater(cfg, capacity, recorder)
 
-	// A static pod cannot start while an older pod of the same name has a worker. So each worker that exits signals
-	// mirrors.changed, which makes staticPods.run try again.
+	// A static pod has to wait until an older pod of the same name is gone. So wake staticPods.run, through
+	// mirrors.changed, whenever a worker exits.
 	pods := &podWorkers{onWorkerExit: mirrors.changed.Notify, workers: make(map[types.UID]*worker)}
 	admission.getNode = node.getNode
 	admission.admittedPods = pods.admittedPods
@@ -373,7 +374,6 @@ func (k *Kubelet) serveHTTPS(ctx context.Context, listener net.Listener) {
 		k.cfg.Log.Error("cannot create the folder for pod logs", "error", err)
 	}
 
-	// The server needs the pods and their usage statistics behind one interface.
 	pods := struct {
 		*podWorkers
 		*usageStats
@@ -429,7 +429,7 @@ func (k *Kubelet) watchPods(ctx context.Context) {
 	if cache.WaitForCacheSync(ctx.Done(), registration.HasSynced) {
 		close(k.mirrors.synced) // lets staticPods.run start the static pods
 
-		// A pod without a worker counts as an orphan, so wait until the static pods have their workers too.
+		// removeOrphans deletes every pod that has no worker, so wait until the static pods have their workers too.
 		select {
 		case <-k.staticPods.firstSyncDone:
 			k.pods.removeOrphans(ctx)
@@ -447,7 +447,6 @@ func (k *Kubelet) onPodUpdated(ctx context.Context, pod *v1.Pod) {
 	k.pods.updatePod(ctx, identityOfPod(pod), pod)
 }
 
-// onPodDeleted handles a pod that was removed from the API.
 func (k *Kubelet) onPodDeleted(pod *v1.Pod) {
 	if kubetypes.IsMirrorPod(pod) {
 		k.mirrors.remove(pod)
@@ -467,7 +466,7 @@ func (k *Kubelet) refreshVolumes(ctx context.Context) {
 	}
 }
 
-// registerWithEvictor makes the node's pods subject to eviction, once the node has registered.
+// registerWithEvictor waits until the Node is registered, and then lets the Evictor evict its pods.
 func (k *Kubelet) registerWithEvictor(ctx context.Context) {
 	select {
 	case <-ctx.Done():

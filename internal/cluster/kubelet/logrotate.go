@@ -84,7 +84,7 @@ func rotateLog(ctx context.Context, runtime *nodeRuntime, c *cri.Container) erro
 		return fmt.Errorf("reopen the log of container %s: %w", c.GetMetadata().GetName(), err)
 	}
 
-	// Remove the oldest files. Two of the maxLogFiles are not in rotated: the file just renamed and the new log.
+	// Remove the oldest files, so that maxLogFiles remain. That total includes the file just renamed and the new log.
 	excess := max(0, len(rotated)-(maxLogFiles-2))
 	for _, old := range rotated[:excess] {
 		err = errors.Join(err, os.Remove(old))

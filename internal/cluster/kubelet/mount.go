@@ -44,7 +44,7 @@ func (v *podVolumes) sync(ctx context.Context, pod *v1.Pod, observed *kubecontai
 		}
 	}
 
-	// Downward API volumes can contain the pod's labels and annotations.
+	// Refresh the volumes if the pod's labels or annotations have changed, because downward API volumes may contain them.
 	podChanged := v.syncedPod == nil ||
 		!maps.Equal(v.syncedPod.Labels, pod.Labels) ||
 		!maps.Equal(v.syncedPod.Annotations, pod.Annotations)

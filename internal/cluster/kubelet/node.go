@@ -117,7 +117,7 @@ func (n *nodeUpdater) run(ctx context.Context) {
 		case err == nil && !leaseStarted: // the first success: the Node exists now, so it can own the Lease
 			leaseStarted = true
 			close(n.registered)
-			go func() { // waited for below
+			go func() {
 				defer close(leaseDone)
 				n.newLeaseController(node).Run(ctx)
 			}()
@@ -236,7 +236,7 @@ func (n *nodeUpdater) setLabelsAndPodCIDRs(node *v1.Node) {
 // since it was read.
 func (n *nodeUpdater) patchNode(ctx context.Context, from, to *v1.Node, subresource ...string) (*v1.Node, error) {
 	before := *from
-	before.ResourceVersion = "" // forces the resource version into the patch, as a precondition
+	before.ResourceVersion = "" // makes the patch include the resource version, so that the API detects conflicts
 	patch, err := mergePatch(&before, to)
 	if err != nil {
 		return nil, err

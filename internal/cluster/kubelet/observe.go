@@ -22,7 +22,7 @@ import (
 	"minato/internal/cluster/cni"
 )
 
-// The labels and annotations by which a later process finds its sandboxes and containers.
+// Labels and annotations that let the kubelet find its sandboxes and containers again after a restart.
 const (
 	labelNode               = "minato.io/node"
 	annotationHash          = "io.kubernetes.container.hash"
@@ -89,8 +89,8 @@ func isSandboxReady(s *cri.PodSandboxStatus) bool {
 	return s.State == cri.PodSandboxState_SANDBOX_READY
 }
 
-// markHostNetwork sets the network mode of a hostNetwork sandbox on a virtual node to NODE, as upstream's code expects.
-// The runtime treats such a sandbox as an ordinary one.
+// markHostNetwork corrects the status of a hostNetwork sandbox on a virtual node. The runtime reports an ordinary pod
+// network for it, but upstream's code expects the network mode NODE.
 func markHostNetwork(s *cri.PodSandboxStatus) {
 	if s.GetAnnotations()[cni.AnnotationHostNetwork] == "true" {
 		s.GetLinux().GetNamespaces().GetOptions().Network = cri.NamespaceMode_NODE

@@ -35,14 +35,14 @@ type resizeAction struct {
 type killAction struct {
 	id        kubecontainer.ContainerID
 	container *v1.Container
-	message   string // for the event
+	message   string // text of the Killing Event
 	reason    killReason
 }
 
 type startAction struct {
 	container   *v1.Container
-	isInit      bool // if it fails to start, the following containers are not started
-	isEphemeral bool // `kubectl debug`: it runs once, even if it fails
+	isInit      bool // a failed init container blocks the containers after it
+	isEphemeral bool // a `kubectl debug` container, which is never restarted
 }
 
 // killReason is why a container is killed. It selects the grace period.
@@ -101,7 +101,7 @@ func startsRegularContainer(starts []startAction) bool {
 // planSandbox plans the actions for a pod without a usable sandbox. The pod starts from the beginning, unless it has
 // already finished.
 func planSandbox(pod *v1.Pod, status *kubecontainer.PodStatus, a *podActions) {
-	// An attempt above 0 means that the pod had a sandbox before. If it also had containers, it must not run again.
+	// A pod with restartPolicy Never must not run again if an earlier sandbox (attempt > 0) already had containers.
 	if pod.Spec.RestartPolicy == v1.RestartPolicyNever && a.attempt != 0 && len(status.ContainerStatuses) != 0 {
 		a.createSandbox = false
 		return
@@ -194,7 +194,7 @@ func planContainer(pod *v1.Pod, c *v1.Container, status *kubecontainer.PodStatus
 		specChanged = true
 	}
 
-	// The container is killed. After a failed probe, its restart policy decides whether it starts again.
+	// Kill the container. Restart it after a spec change; after a failed probe, only if its restart policy allows.
 	if specChanged || policyAllowsRestart(pod, c) {
 		message += ", will be restarted"
 		a.start = append(a.start, startAction{container: c})
@@ -249,14 +249,14 @@ func planInitContainers(
 		sidecar := podutil.IsRestartableInitContainer(c)
 		s := status.FindContainerStatusByName(c.Name)
 		if s == nil {
-			// The container does not exist. If initialization is already past it, only a sidecar has to run again.
+			// This init container is missing. If a later one has already run, start it again only if it is a sidecar.
 			if progressKnown && sidecar {
 				startIndexes = append(startIndexes, i)
 			}
 			continue
 		}
 
-		// Initialization is past this container, so it has completed. Only sidecars still need attention.
+		// A later container has already run, so this init container has completed. Only sidecars need further checks.
 		if progressKnown && !sidecar {
 			continue
 		}
@@ -269,7 +269,7 @@ func planInitContainers(
 			startIndexes = append(startIndexes, i)
 		}
 
-		// This is the last init container that exists. Once it is done, the next one may start.
+		// Initialization has come as far as this container. If it is done, start the next one.
 		if !progressKnown && done {
 			if i == last {
 				initialized = true
@@ -315,8 +315,8 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 			a.resize = append(a.resize, resizeAction{container: c, status: s})
 		}
 
-		// Keep the sidecar if there is no reason to kill it. Until it has started, it is killed only for a failed startup
-		// probe.
+		// Leave the sidecar running if there is no reason to kill it. While it is still starting, only a failed startup probe
+		// counts as a reason.
 		if message == "" || (!done && reason != killReasonStartupProbe) {
 			return false, done
 		}
@@ -338,7 +338,7 @@ func planInitContainer(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status, st
 		return true, false
 	}
 
-	// The state is unknown, so the container may still be running. Restart rules for exit codes do not apply.
+	// The container's state is unknown, so there is no exit code. The restart policy alone decides on a restart.
 	if !sidecar && !policyAllowsRestart(pod, c) {
 		a.killPod = true
 		a.start = nil
@@ -361,7 +361,6 @@ func wasInitialized(pod *v1.Pod, status *kubecontainer.PodStatus) bool {
 	return false
 }
 
-// hasChanges reports whether there is anything to do.
 func (a podActions) hasChanges() bool {
 	return a.killPod || a.createSandbox || a.updatePodLimits || len(a.kill)+len(a.start)+len(a.resize) > 0
 }

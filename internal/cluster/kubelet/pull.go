@@ -39,7 +39,7 @@ const (
 // pullBackOffStatusDelay is how long a failed pull shows as ErrImagePull before it shows as ImagePullBackOff.
 const pullBackOffStatusDelay = 2 * time.Second
 
-// Registries are the runtime's settings for registries, see registries.HostsDir.
+// Registries manages the container runtime's registry configuration; see registries.HostsDir.
 type Registries interface {
 	// Refresh makes the runtime use the current settings.
 	Refresh()
@@ -163,8 +163,7 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 
 		message := status.Convert(err).Message()
 		if status.Code(err) == codes.NotFound && p.registries != nil {
-			// err comes from the last credentials, so diagnose with those. For an anonymous pull, last is nil and the
-			// getters return "". A pull secret has only a name and a password.
+			// Diagnose with the credentials of the last attempt, which produced err. They are nil for an anonymous pull.
 			last := auths[len(auths)-1]
 			login := authn.Basic{Username: last.GetUsername(), Password: last.GetPassword()}
 			message = p.registries.Diagnose(ctx, name, login, message)
@@ -173,7 +172,7 @@ func (p *imagePuller) pullImage(ctx context.Context, pod *v1.Pod, c *v1.Containe
 		p.recorder.containerEvent(pod, c, v1.EventTypeWarning, events.FailedToPullImage,
 			fmt.Sprintf("Failed to pull image %q: %s", c.Image, message))
 		p.recordFailure(key, reasonErrImagePull+": "+message)
-		// Retry soon. That attempt runs into the back-off above, which changes the reason to ImagePullBackOff.
+		// Retry soon. The retry will be refused by the back-off, which changes the pod's status to ImagePullBackOff.
 		retryAt := time.Now().Add(pullBackOffStatusDelay)
 		return "", &startError{reason: reasonErrImagePull, message: message, retryAt: retryAt}
 	}

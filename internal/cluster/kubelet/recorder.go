@@ -33,7 +33,6 @@ func (r *recorder) start(ctx context.Context, client kubernetes.Interface) (stop
 	return broadcaster.Shutdown
 }
 
-// containerEvent records an Event about a container of a pod.
 func (r *recorder) containerEvent(pod *v1.Pod, c *v1.Container, eventType, reason, message string) {
 	if ref, err := kubecontainer.GenerateContainerRef(pod, c); err == nil { // fails only for an invalid pod or container
 		r.Event(ref, eventType, reason, message)

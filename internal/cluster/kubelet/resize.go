@@ -28,10 +28,11 @@ const resizeRetryInterval = 5 * time.Second
 type resizeState struct {
 	pending   *pendingResize // set while the node cannot allocate the new resources
 	lastError string         // why applying the allocated resources failed
-	retryAt   time.Time      // earliest next attempt; needed because the worker may sync again right after a failure
+	retryAt   time.Time      // after a failure, do not retry before this time
 }
 
-// pendingResize is the reason why a resize of the given pod generation is deferred or infeasible.
+// pendingResize says why the node cannot grant a resize (Deferred or Infeasible), and which pod generation asked for
+// it.
 type pendingResize struct {
 	reason, message string
 	generation      int64
@@ -40,7 +41,7 @@ type pendingResize struct {
 // podResizer resizes a running pod in place. It first allocates the resources that the spec asks for, and then applies
 // them to the pod's cgroup and containers.
 type podResizer struct {
-	cgroupPath      string // path of the pod's cgroup
+	cgroupPath      string
 	allocationFile  string // persists the allocation across restarts
 	runtime         *nodeRuntime
 	cgroupOps       *cgroupOps
@@ -99,7 +100,7 @@ func (r *podResizer) updateAllocation(
 	pending := &pendingResize{reason: reason, message: message, generation: want.Generation}
 	newlyPending := r.pending == nil || r.pending.reason != pending.reason || r.pending.generation != pending.generation
 	if newlyPending {
-		// Without a saved allocation, a later process would mistake the requested resources for allocated ones.
+		// Save the old allocation. Otherwise, after a restart, minato would assume that the new resources were granted.
 		if err := r.saveAllocation(current); err != nil {
 			return 0, err
 		}
@@ -150,7 +151,7 @@ func (r *podResizer) raiseLimits(pod *v1.Pod) error {
 // pkg/kubelet/kuberuntime). A failure shows in the pod's status. It returns the delay until the next attempt, or 0 on
 // success.
 func (r *podResizer) actuateResize(ctx context.Context, pod *v1.Pod, resizes []resizeAction) time.Duration {
-	// If only the limits of the pod's cgroup are unknown, as after startup, no resize is going on and no Event is due.
+	// After a restart of minato, this runs once just to set the cgroup's limits. That is no resize, so record no Event.
 	skipEvent := r.cgroupResources == nil && len(resizes) == 0 && r.lastError == ""
 
 	// The pod's cgroup caps its containers. So raise its limits before the containers change, and lower them after.
@@ -292,7 +293,8 @@ func (r podStatusBuilder) isResizeInProgress() bool {
 		}
 	}
 
-	// The resources of the pod's cgroup are unknown, so keep the previous condition, or report a failed resize.
+	// The cgroup's resources are unknown. Assume a resize in progress if the last status said so, or an attempt has
+	// failed.
 	if r.cgroupResources == nil {
 		_, before := podutil.GetPodConditionFromList(r.oldStatus.Conditions, v1.PodResizeInProgress)
 		return before != nil || r.resize.lastError != ""
@@ -305,7 +307,7 @@ func (r podStatusBuilder) podResources() *v1.ResourceRequirements {
 	switch {
 	case r.cgroupResources != nil:
 		return r.cgroupResources
-	case r.oldStatus.Resources != nil: // unknown: keep what was reported before
+	case r.oldStatus.Resources != nil: // the cgroup's resources are unknown, so repeat the last status
 		return r.oldStatus.Resources
 	}
 	return r.allocatedResources

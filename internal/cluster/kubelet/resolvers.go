@@ -58,7 +58,7 @@ func (r podDNSConfigurer) GetPodDNS(ctx context.Context, pod *v1.Pod) (*cri.DNSC
 		servers = append(servers, podConfig.Nameservers...)
 	}
 
-	// Replace upstream's list, without duplicates and within the limit on name servers.
+	// Replace the name servers that upstream chose. Drop duplicates, and respect the limit on their number.
 	config.Servers = nil
 	for _, s := range servers {
 		if !slices.Contains(config.Servers, s) && len(config.Servers) < validation.MaxDNSNameservers {

@@ -38,8 +38,8 @@ func podLimits(pod *v1.Pod) cgroup.Limits {
 	return l
 }
 
-// podResources returns podLimits as API resources: the pod-level resources or, if there are none, the sum over the
-// containers. The sum has no limit if any container has none.
+// podResources returns the pod's total requests and limits: its pod-level resources if set, and otherwise the sum over
+// its containers. If any container lacks a limit, the sum has none either.
 func podResources(pod *v1.Pod) *v1.ResourceRequirements {
 	r := &v1.ResourceRequirements{
 		Requests: resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{}),
@@ -174,7 +174,6 @@ func needsResize(pod *v1.Pod, c *v1.Container, s *kubecontainer.Status) (differs
 	}
 
 	wanted := containerResources(pod, c)
-	// compare checks one request or limit. If it differs, compare sets the results differs and restart.
 	compare := func(list v1.ResourceList, name v1.ResourceName, current *resource.Quantity) {
 		want := lookupQuantity(list, name)
 		bothUnset := want == nil && current == nil

@@ -83,7 +83,6 @@ func parseLogDirName(name string) (id podIdentity, ok bool) {
 	return podIdentity{namespace: parts[0], name: parts[1], uid: types.UID(parts[2])}, true
 }
 
-// listNodeSandboxes lists the sandboxes of the node.
 func (r *nodeRuntime) listNodeSandboxes(ctx context.Context) ([]*cri.PodSandbox, error) {
 	list, err := r.ListPodSandbox(ctx, &cri.PodSandboxFilter{LabelSelector: map[string]string{labelNode: r.node}})
 	if err != nil {
@@ -106,7 +105,6 @@ func (r *nodeRuntime) listNodeContainers(
 	return list, nil
 }
 
-// listPodContainers lists the containers of a pod.
 func (r *nodeRuntime) listPodContainers(ctx context.Context, uid types.UID) ([]*cri.Container, error) {
 	list, err := r.ListContainers(ctx, &cri.ContainerFilter{LabelSelector: podSelector(uid)})
 	if err != nil {

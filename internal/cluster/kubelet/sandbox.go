@@ -113,8 +113,8 @@ func portMappings(pod *v1.Pod) (mappings []*cri.PortMapping) {
 	return mappings
 }
 
-// namespaceOptions returns the namespaces that the containers of a pod share. On a virtual node, the runtime treats a
-// hostNetwork pod like any other: the CNI plugin replaces its network namespace by the node's.
+// namespaceOptions returns the namespaces that the containers of a pod share. On a virtual node, a hostNetwork pod
+// first gets its own network namespace, which the CNI plugin then replaces with the node's.
 func (g *podConfigGenerator) namespaceOptions(pod *v1.Pod) *cri.NamespaceOption {
 	network := cri.NamespaceMode_POD
 	if pod.Spec.HostNetwork && g.nodeIsHost {

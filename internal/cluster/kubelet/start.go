@@ -89,7 +89,7 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	hash := kubecontainer.HashContainer(c)
 	state, isWaiting := s.waiting[c.Name]
 	if isWaiting && state.specHash == hash && time.Now().Before(state.retryAt) {
-		return time.Until(state.retryAt), false // still in back-off
+		return time.Until(state.retryAt), false
 	}
 
 	err := s.checkRestartBackOff(pod, c, sandbox.status)
@@ -119,7 +119,7 @@ func (s podStarter) tryStart(ctx context.Context, pod *v1.Pod, c *v1.Container, 
 	return max(time.Until(startErr.retryAt), time.Millisecond), false
 }
 
-// clearStaleWaitingStates deletes the waiting state of containers that are now running.
+// clearStaleWaitingStates forgets the start failures of containers that are now running.
 func (s podStarter) clearStaleWaitingStates(observed *kubecontainer.PodStatus) {
 	for name := range s.waiting {
 		if c := observed.FindContainerStatusByName(name); c != nil && c.State == kubecontainer.ContainerStateRunning {
@@ -223,8 +223,8 @@ func (s *containerStarter) startContainer(ctx context.Context, pod *v1.Pod, c *v
 // createAndStart creates a container from a pulled image, and starts it.
 func (s *containerStarter) createAndStart(ctx context.Context, pod *v1.Pod, c *v1.Container, ref string,
 	sandbox podSandbox) (id string, err error) {
-	// An instance that was created but never started is left over from a process that exited between the two steps. It
-	// does not count as a restart, so its attempt number is reused.
+	// If minato exited between creating and starting this container, remove the leftover. The new container reuses its
+	// attempt number, so this does not count as a restart.
 	old := sandbox.status.FindContainerStatusByName(c.Name)
 	if old != nil && old.State == kubecontainer.ContainerStateCreated {
 		if err := s.runtime.RemoveContainer(ctx, old.ID.ID); err != nil {
@@ -252,9 +252,9 @@ func (s *containerStarter) createAndStart(ctx context.Context, pod *v1.Pod, c *v
 	return id, nil
 }
 
-// reportFailure records an Event about a container that could not be started, and returns err as a *startError with the
-// given reason. For an image error, which is a *startError already, reason is empty and the Event shows only the
-// error's own reason. The container's ID, if given, is replaced by its name, so that repeated Events are aggregated.
+// reportFailure records an Event about a container that could not be started, and returns err as a *startError. Pass an
+// empty reason for image errors, which carry their own. In the Event, the container's name replaces id, so that
+// repeated Events are identical and get aggregated.
 func (s *containerStarter) reportFailure(pod *v1.Pod, c *v1.Container, id string, err error, reason string) error {
 	var startErr *startError
 	if !errors.As(err, &startErr) {

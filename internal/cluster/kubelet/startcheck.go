@@ -30,13 +30,13 @@ const (
 	// minTrialInterval is the pause after a trial sandbox has started successfully. Without the pause, a broken pod that
 	// keeps failing would trigger one trial sandbox after another.
 	minTrialInterval = 30 * time.Second
-	// labelTrial marks a trial sandbox with the name of its node. Such a sandbox has no labelNode, so it is never mistaken
-	// for a pod.
+	// labelTrial is the label of a trial sandbox; its value is the node's name. A trial sandbox lacks labelNode, so the
+	// kubelet never mistakes it for a pod.
 	labelTrial = "minato.io/trial"
 )
 
-// nodeStartCheck detects when the node cannot start any pod. It checks the prerequisites that all pods share. After a pod's
-// sandbox has failed, it also starts a trial sandbox, to tell a broken pod from a broken machine.
+// nodeStartCheck detects when the node cannot start any pod. It checks the prerequisites that all pods share. After a
+// pod's sandbox has failed, it also starts a trial sandbox, to tell a broken pod from a broken machine.
 type nodeStartCheck struct {
 	checkPrerequisites, runTrial func(context.Context) error
 	sandboxFailed                *atomic.Bool // a sandbox has failed since the last trial
@@ -78,7 +78,7 @@ func (k *Kubelet) runStartChecks(ctx context.Context) {
 		runTrial:           trial.run,
 		sandboxFailed:      &k.pods.deps.sandboxFailed,
 	}
-	// A crashed process may have left a trial sandbox. If removing it fails, request a trial, which tries again.
+	// Remove a trial sandbox that a crash may have left. If that fails, schedule a trial, which retries the removal.
 	if err := trial.remove(ctx); err != nil {
 		c.sandboxFailed.Store(true)
 	}
@@ -92,7 +92,7 @@ func (k *Kubelet) runStartChecks(ctx context.Context) {
 		broken = err != nil
 		k.cfg.OnStartCheck(err)
 
-		_ = wake.Sleep(ctx, startCheckInterval) // the loop condition handles cancellation
+		_ = wake.Sleep(ctx, startCheckInterval)
 	}
 }
 

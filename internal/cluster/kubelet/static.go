@@ -70,7 +70,7 @@ func (s *staticPods) run(ctx context.Context) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 
-	// mirrors.changed wakes the loop below, so it also serves as the signal for changed manifests.
+	// Manifest changes reuse the signal mirrors.changed, because the loop below already waits for it.
 	watching.Go(func() {
 		if err := manifests.Watch(ctx, s.dir, s.mirrors.changed.Notify); err != nil {
 			s.log.Warn("cannot watch the static pod manifests; reading them periodically", "error", err, "period",
@@ -128,14 +128,13 @@ func (s *staticPods) sync(ctx context.Context) error {
 		}
 	}
 
-	// Accept a new pod only once no other pod has its name.
+	// Start a new static pod only after every older pod with the same name is gone.
 	for name, pod := range s.wanted {
 		if s.running[name] == nil && !s.workers.hasPodNamed(name) {
 			s.running[name] = pod
 		}
 	}
 
-	// Pass each pod to its worker, which starts the worker if necessary.
 	for name, pod := range s.running {
 		if !s.terminating[pod.UID] {
 			s.workers.updatePod(ctx, identityOfPod(pod), withMirrorStatus(pod, mirrors[name]))
@@ -206,7 +205,7 @@ func (s *staticPods) syncMirrors(ctx context.Context, mirrors map[types.Namespac
 	for name, mirror := range mirrors {
 		pod := s.running[name]
 		if pod == nil && s.workers.hasPodNamed(name) {
-			continue // a pod of an earlier process is still being removed
+			continue // an orphaned pod with this name is still terminating
 		}
 		if pod != nil && s.terminating[pod.UID] {
 			continue // keep the mirror pod until its static pod has stopped

@@ -72,7 +72,6 @@ func (u *usageStats) listCgroups(pods []*v1.Pod) (podGroups, containerGroups []u
 	return podGroups, containerGroups
 }
 
-// containerCgroup returns the cgroup of a container.
 func (u *usageStats) containerCgroup(pod *v1.Pod, c *v1.ContainerStatus) string {
 	return path.Join(u.runtime.podCgroup(identityOfPod(pod)), trimRuntimePrefix(c.ContainerID))
 }
@@ -158,7 +157,7 @@ func cpuStats(s usage.Sample) *stats.CPUStats {
 	return &stats.CPUStats{Time: metav1.NewTime(s.SampledAt), UsageNanoCores: &s.NanoCores, UsageCoreNanoSeconds: &total}
 }
 
-// memoryStats includes the available memory if there is a limit.
+// memoryStats converts a sample to the stats API's type. It sets the available memory only if there is a limit.
 func memoryStats(s usage.Sample, limit int64) *stats.MemoryStats {
 	m := &stats.MemoryStats{
 		Time:            metav1.NewTime(s.SampledAt),

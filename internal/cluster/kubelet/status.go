@@ -17,7 +17,7 @@ import (
 	kubetypes "k8s.io/kubernetes/pkg/kubelet/types"
 )
 
-// The reasons of containers that wait without an error (pkg/kubelet).
+// Waiting reasons of containers that are starting normally (pkg/kubelet).
 const (
 	reasonContainerCreating = "ContainerCreating"
 	reasonPodInitializing   = "PodInitializing"
@@ -41,7 +41,7 @@ type podStatusBuilder struct {
 	probes       probeStateFunc
 	hostIPs      []netip.Addr
 	stopped      bool          // no container runs or will run
-	failure      *failureCause // why the node has failed the pod; nil if it has not
+	failure      *failureCause // set if the pod was evicted or exceeded its deadline
 	shuttingDown bool          // the node is shutting down
 
 	resize             resizeState
@@ -82,7 +82,7 @@ func (r podStatusBuilder) computeStatus() v1.PodStatus {
 		s.Phase = r.oldStatus.Phase // a terminal phase is final
 	}
 
-	// If the node has failed the pod, report why. Otherwise the old reason and message last as long as the phase.
+	// Report an eviction or an exceeded deadline. Otherwise, keep the old reason and message while the phase is unchanged.
 	if r.failure != nil {
 		s.Phase = v1.PodFailed
 		s.Reason = r.failure.reason
@@ -265,7 +265,8 @@ func findContainerStatus(statuses []v1.ContainerStatus, name string) *v1.Contain
 	return nil
 }
 
-// containerStatus computes the API status of a container from its newest instance, if it has one.
+// containerStatus computes the API status of a container. The runtime has one instance of the container for each
+// restart, and the newest one determines the state.
 func (r podStatusBuilder) containerStatus(
 	spec *v1.Container, old *v1.ContainerStatus, kind containerKind,
 ) v1.ContainerStatus {
@@ -285,7 +286,8 @@ func (r podStatusBuilder) containerStatus(
 		status.RestartCount = old.RestartCount
 	}
 
-	// The last termination is that of the previous instance. If the runtime has removed it, use the old status.
+	// Take LastTerminationState from the run before the latest restart. If the runtime no longer has it, use the old
+	// status.
 	switch {
 	case len(instances) > 1:
 		status.LastTerminationState = instanceStatus(instances[1]).State
@@ -317,7 +319,7 @@ func (r podStatusBuilder) missingContainerStatus(
 		status.State.Waiting.Reason = reasonPodInitializing
 	}
 
-	// Carry over what the old status knows about earlier instances.
+	// Keep the restart count and the termination state from the previous status.
 	if old != nil {
 		if old.State.Terminated != nil {
 			status = *old
@@ -367,7 +369,7 @@ func (r podStatusBuilder) isBlockedByInit(name string) bool {
 			return false
 		}
 		s := r.observed.FindContainerStatusByName(c.Name)
-		// An earlier init container blocks until it has succeeded. A sidecar blocks only if it does not exist.
+		// An earlier init container blocks this one unless it has succeeded. An earlier sidecar only has to exist.
 		if !hasSucceeded(s) && (s == nil || !podutil.IsRestartableInitContainer(c)) {
 			return true
 		}
@@ -408,7 +410,7 @@ func (r podStatusBuilder) withWaitingReason(
 	return status
 }
 
-// instanceStatus returns the status of one instance of a container.
+// instanceStatus converts the runtime's status of one container run to the API type.
 func instanceStatus(s *kubecontainer.Status) v1.ContainerStatus {
 	status := v1.ContainerStatus{
 		Name:         s.Name,

@@ -21,9 +21,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// statusWriter writes the latest status of each pod to the API, one pod at a time, and retries while the API is down. A
-// status that is superseded before it is written is skipped. A status counts as written once it matches the newest
-// known version of the pod, from either the watch or a patch response.
+// statusWriter writes the latest status of each pod to the API, one pod at a time, and retries while the API is down.
+// It skips a status that is superseded before it is written. A write is complete once the API's newest version of the
+// pod has the wanted status.
 type statusWriter struct {
 	client kubernetes.Interface
 	log    *slog.Logger
@@ -39,9 +39,9 @@ type statusEntry struct {
 	id            podIdentity
 	objectUID     types.UID // UID of the pod in the API; empty if the API has no such pod
 	wanted        v1.PodStatus
-	stored        v1.PodStatus    // the stored status, as of version
+	stored        v1.PodStatus    // the status that the API has at storedVersion
 	storedVersion uint64          // newest resource version seen in the watch or a patch response
-	queued        bool            // wanted may have to be written
+	queued        bool            // wanted may differ from stored, so a write is pending
 	waiters       []chan struct{} // closed when wanted is written or the pod is gone
 }
 
@@ -60,7 +60,7 @@ func (w *statusWriter) setStatus(pod *v1.Pod, objectUID types.UID, s v1.PodStatu
 		entry = &statusEntry{id: identityOfPod(pod)}
 		w.pods[pod.UID] = entry
 	}
-	if entry.objectUID != objectUID { // the first time, or a static pod has a new mirror pod
+	if entry.objectUID != objectUID { // a new entry, or a static pod whose mirror pod was replaced
 		entry.objectUID = objectUID
 		entry.stored = withoutForeignConditions(pod.Status)
 		entry.storedVersion = resourceVersion(pod)
@@ -122,7 +122,6 @@ func (w *statusWriter) waitWritten(ctx context.Context, uid types.UID) error {
 	}
 }
 
-// forgetPod drops a pod that is gone.
 func (w *statusWriter) forgetPod(uid types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -48,7 +48,7 @@ type containerStopper struct {
 	hooks            *hookRunner
 	recorder         *recorder
 	log              *slog.Logger
-	kubeletStartedAt time.Time // when this kubelet was created
+	kubeletStartedAt time.Time
 
 	waitPodWithdrawn    func(ctx context.Context, namespace, name string) error // Config.WaitPodWithdrawn
 	waitDataplaneSynced func(ctx context.Context) error                         // Config.WaitDataplaneSynced
@@ -57,8 +57,8 @@ type containerStopper struct {
 	onHookFailed func(pod *v1.Pod, failure string) // optional: receives the failure message, which the Event omits
 }
 
-// remainingGrace returns how much of the grace period a pod has left. This is less than grace only if the pod was
-// deleted before this process started, because its containers have then already used a part of it.
+// remainingGrace returns how much of the grace period a pod has left. A pod normally gets the full period. But if it
+// was deleted before minato restarted, the time since its deletion is subtracted.
 func (s *containerStopper) remainingGrace(pod *v1.Pod, grace time.Duration) time.Duration {
 	if pod.DeletionTimestamp == nil {
 		return grace
@@ -133,13 +133,13 @@ const (
 	// withdrawTimeout bounds the wait for a pod's endpoints to be withdrawn. A load balancer IP may have to move to
 	// another node, and some clients ignore the new announcement for a second.
 	withdrawTimeout = 2 * time.Second
-	// dataplaneSyncTimeout bounds the wait for the data planes after startup. No endpoint can be withdrawn before they
-	// are up.
+	// dataplaneSyncTimeout limits how long the first pod deletion after startup waits for the nodes' Service data planes,
+	// which cannot withdraw endpoints until they are running.
 	dataplaneSyncTimeout = 10 * time.Second
 )
 
-// waitEndpointsWithdrawn delays the stop signal of a deleted pod until no node sends it new connections. Otherwise, connections
-// opened in the meantime would be refused, unless every application had a preStop hook that sleeps.
+// waitEndpointsWithdrawn delays the stop signal of a deleted pod until no node sends it new connections. Otherwise,
+// connections opened in the meantime would be refused, unless every application had a preStop hook that sleeps.
 func (s *containerStopper) waitEndpointsWithdrawn(ctx context.Context, pod *v1.Pod, observed *kubecontainer.PodStatus) {
 	if s.waitPodWithdrawn == nil || pod.DeletionTimestamp == nil || pod.DeletionGracePeriodSeconds == nil {
 		return
@@ -169,7 +169,7 @@ func (s *containerStopper) waitEndpointsWithdrawn(ctx context.Context, pod *v1.P
 		s.recorder.Event(pod, v1.EventTypeWarning, "EndpointsNotWithdrawn",
 			fmt.Sprintf("Stopped after %v although not every node has withdrawn the pod's endpoints: %v", timeout, err))
 	}
-	// Let the pod accept its queued connections. With hostNetwork, those of other processes would count too, so skip it.
+	// Let the pod accept its queued connections. Skip hostNetwork pods, whose sockets are mixed with other processes'.
 	if !pod.Spec.HostNetwork {
 		s.waitPendingConnsAccepted(waitCtx, observed)
 	}

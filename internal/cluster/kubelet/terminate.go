@@ -53,10 +53,9 @@ func (w *worker) terminatePod(ctx context.Context) error {
 	w.starter.images.forgetPod(w.id.uid)
 	w.tokens.forgetPod(w.id.uid)
 	w.certificates.forgetPod(w.id.uid)
-	return w.disk.removePod(context.WithoutCancel(ctx), w.id, observed) // quick, so it is not canceled
+	return w.disk.removePod(context.WithoutCancel(ctx), w.id, observed) // quick, so let it finish even during shutdown
 }
 
-// reportStatusUnlessDeleted reports the status while the API still has the pod.
 func (w *worker) reportStatusUnlessDeleted(observed *kubecontainer.PodStatus, state podRunState) {
 	if _, gone := w.desired.get(); !gone {
 		w.reportStatus(observed, state, nil)
@@ -71,7 +70,7 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 	defer earlyStops.Wait()
 
 	pod := w.pod
-	go func() { // the loop below only returns once this is done
+	go func() {
 		w.stopper.waitEndpointsWithdrawn(ctx, pod, observed)
 		stopped <- w.stopper.stopAll(ctx, pod, observed)
 	}()
@@ -87,7 +86,7 @@ func (w *worker) stopGracefully(ctx context.Context, observed *kubecontainer.Pod
 		if shortened {
 			// stopAll still waits with the old grace period, so send a second stop request with the shorter one.
 			for _, s := range observed.ContainerStatuses {
-				earlyStops.Go(func() { w.runtime.StopContainer(ctx, s.ID.ID, seconds) }) // stopAll reports errors
+				earlyStops.Go(func() { w.runtime.StopContainer(ctx, s.ID.ID, seconds) }) // ignore errors: stopAll reports its own
 			}
 		}
 
@@ -114,7 +113,7 @@ func (w *worker) refreshGracePeriod() (seconds int64, shortened bool) {
 // name.
 func (w *worker) deleteFromAPI(ctx context.Context) error {
 	_, gone := w.desired.get()
-	if gone || w.pod.DeletionTimestamp == nil { // already deleted, or nobody has asked for it
+	if gone || w.pod.DeletionTimestamp == nil { // the pod is already gone, or its deletion was not requested
 		return nil
 	}
 

@@ -23,7 +23,7 @@ func (u mappedIDs) checkPod(pod *v1.Pod) error {
 	for _, group := range supplementalGroups(sc) {
 		err = cmp.Or(err, u.checkIDs(nil, &group))
 	}
-	for i := range pod.Spec.Containers { // token files are owned by the user that all containers share
+	for i := range pod.Spec.Containers { // token files are chowned to the containers' runAsUser
 		user, _ := securitycontext.DetermineEffectiveRunAsUser(pod, &pod.Spec.Containers[i])
 		err = cmp.Or(err, u.checkIDs(user, nil))
 	}

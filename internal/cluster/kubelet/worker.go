@@ -31,7 +31,7 @@ const (
 	evictionGracePeriod = time.Second // how long an evicted pod has to stop
 )
 
-// workerDeps are the parts of a kubelet that the workers of its pods share.
+// workerDeps holds the components that all pod workers of a kubelet share.
 type workerDeps struct {
 	client          kubernetes.Interface
 	runtime         *nodeRuntime
@@ -56,8 +56,8 @@ type workerDeps struct {
 	sandboxFailed atomic.Bool // see nodeStartCheck
 }
 
-// worker runs one pod until it is deleted and cleaned up. Other goroutines may only use desired and the resizer's
-// allocation.
+// worker runs one pod until it is deleted and cleaned up. Only the fields desired and resizer.allocation are safe to
+// use from other goroutines.
 type worker struct {
 	*workerDeps
 	id         podIdentity
@@ -69,14 +69,14 @@ type worker struct {
 	apiPod        *v1.Pod // as the API has it; nil if only the runtime has the pod
 	pod           *v1.Pod // apiPod with the resources that are allocated to it
 	status        v1.PodStatus
-	hasStatus     bool          // whether status has been set
+	hasStatus     bool
 	retryDelay    time.Duration // current back-off after failed syncs
 	startedAt     time.Time     // status.StartTime on the monotonic clock
 	probedIDs     []string      // IDs of the containers that the monitor watches
-	stopSpecSaved bool          // stopSpecFile is written; the fields in it are immutable
+	stopSpecSaved bool          // stopSpecFile exists; its content never changes
 }
 
-// failureCause is the reason why the node fails a pod: an eviction or an exceeded deadline.
+// failureCause says why the kubelet marks a pod as Failed: it was evicted, or exceeded activeDeadlineSeconds.
 type failureCause struct {
 	eventType, reason, message string
 	disruption                 *v1.PodCondition // optional: DisruptionTarget
@@ -151,7 +151,8 @@ func (w *worker) syncUnlessPaused(ctx context.Context) (next time.Duration, err 
 	syncCtx, endSync := w.desired.beginSync(ctx)
 	defer endSync()
 
-	// Check for a pause only after beginSync, so that a later PauseSync can interrupt this sync.
+	// Check for a pause after beginSync, not before. A PauseSync that comes right after the check can then cancel the
+	// sync.
 	if w.pauseCount.Load() == 0 {
 		next, err = w.syncPod(syncCtx)
 	}
@@ -281,7 +282,8 @@ func (w *worker) activeDuration() time.Duration {
 	return max(time.Since(w.startedAt), time.Since(w.status.StartTime.Time))
 }
 
-// shorterDelay returns the shorter of two delays, treating a == 0 as unset. It raises b to at least a millisecond.
+// shorterDelay returns the shorter of two delays. If a is 0, meaning "no delay set", it returns b. b counts as at least
+// 1 ms.
 func shorterDelay(a, b time.Duration) time.Duration {
 	b = max(b, time.Millisecond)
 	if a == 0 || b < a {
@@ -298,8 +300,8 @@ func activeDeadline(pod *v1.Pod) time.Duration {
 	return time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second
 }
 
-// reasonToFailPod returns why the node has to fail the pod: it was evicted, or its deadline has passed. It returns nil if
-// the pod may keep running.
+// reasonToFailPod returns why the node has to fail the pod: it was evicted, or its deadline has passed. It returns nil
+// if the pod may keep running.
 func (w *worker) reasonToFailPod() *failureCause {
 	if evicted := w.desired.evictionCause(); evicted != nil {
 		return evicted
@@ -319,7 +321,7 @@ func (w *worker) reasonToFailPod() *failureCause {
 // Its volumes are removed, as upstream does.
 func (w *worker) finishPod(ctx context.Context, observed *kubecontainer.PodStatus, cause *failureCause) error {
 	if isTerminal(w.status.Phase) {
-		cause = nil // the pod has already finished, so its status stays
+		cause = nil // do not turn a finished pod into a failed one
 	}
 
 	if isAnythingRunning(observed) {
@@ -375,7 +377,7 @@ func (w *worker) killContainers(ctx context.Context, observed *kubecontainer.Pod
 	grace := int64(evictionGracePeriod.Seconds())
 	pod.DeletionGracePeriodSeconds = &grace
 	stopped := make(chan error, 1)
-	go func() { stopped <- w.stopper.stopAll(ctx, pod, observed) }() // waited for below
+	go func() { stopped <- w.stopper.stopAll(ctx, pod, observed) }()
 
 	tick := time.NewTicker(2 * evictionGracePeriod)
 	defer tick.Stop()
@@ -409,7 +411,7 @@ func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 			PodIP:     podIP(w.pod, observed.IPs, w.hostIPs[0].String()),
 		}
 
-		// If the API has a status for this instance, start from it. A restart of minato then keeps the container ready.
+		// Seed the probes with the container's status from the API, so that it stays ready when minato restarts.
 		statuses := slices.Concat(w.pod.Status.ContainerStatuses, w.pod.Status.InitContainerStatuses)
 		if before := findContainerStatus(statuses, s.Name); before != nil && before.ContainerID == s.ID.String() {
 			c.WasStarted = isTrue(before.Started)
@@ -428,7 +430,7 @@ func (w *worker) updateProbes(observed *kubecontainer.PodStatus) {
 	w.probedIDs = probed
 }
 
-// reportStatus computes the pod's status and queues it for writing. cause is nil unless the node has failed the pod.
+// reportStatus computes the pod's status and queues it for writing. A non-nil cause marks the pod as Failed.
 func (w *worker) reportStatus(observed *kubecontainer.PodStatus, state podRunState, cause *failureCause) {
 	old := w.status
 	if !w.hasStatus {

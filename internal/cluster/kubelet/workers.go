@@ -108,7 +108,6 @@ func readDirNames(dir string, log *slog.Logger) (names []string) {
 	return names
 }
 
-// findWorker returns the worker of a pod, or nil.
 func (p *podWorkers) findWorker(uid types.UID) *worker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +127,6 @@ func (p *podWorkers) listWorkers() []*worker {
 	return slices.Collect(maps.Values(p.workers))
 }
 
-// triggerSync makes a pod's worker sync it at once.
 func (p *podWorkers) triggerSync(uid types.UID) {
 	if w := p.findWorker(uid); w != nil {
 		w.desired.changed.Notify()

@@ -57,7 +57,7 @@ func NewMeter() (Meter, error) {
 func (m Meter) Read(path string) (usage Usage, err error) {
 	unit := time.Nanosecond
 	cpuFile := "cpuacct.usage"
-	cpuKey := "" // readCounters stores a number without a name under ""
+	cpuKey := "" // this file holds a single unnamed number
 	if m.cpu.isV2 {
 		unit = time.Microsecond
 		cpuFile = "cpu.stat"

@@ -5,9 +5,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// CrashAt simulates a crash of the caller at the n-th call boundary. Every call to this runtime or to the API server
-// (see PassBoundary) has one boundary before its work and one after it. The crash callback runs at that point and must
-// not call the runtime. Every later call fails without effect until EndCrash, because a killed process makes no calls.
+// CrashAt simulates a crash of the kubelet at the n-th call boundary. A boundary is the moment just before or just
+// after a call to this runtime or the API server. The crash callback runs at that moment and must not call the runtime.
+// All later calls fail without effect, until EndCrash.
 func (r *Runtime) CrashAt(n int, crash func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -29,8 +29,8 @@ func (r *Runtime) BoundaryCount() int {
 	return r.boundaryCount
 }
 
-// PassBoundary counts a boundary of a call that does not go to this runtime, such as an API request. It returns an
-// error if the caller has crashed.
+// PassBoundary lets a test count the start or end of an API request as a possible crash point; see CrashAt. It returns
+// an error after the simulated crash.
 func (r *Runtime) PassBoundary() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

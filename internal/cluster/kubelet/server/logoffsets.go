@@ -25,7 +25,7 @@ type logOffsetCache struct {
 // logOffset records how much of a log file was sent to a client.
 type logOffset struct {
 	file                     os.FileInfo
-	stdoutBytes, stderrBytes int64 // bytes sent per stream
+	stdoutBytes, stderrBytes int64
 	sentAt                   time.Time
 }
 

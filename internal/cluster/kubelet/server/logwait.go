@@ -18,8 +18,9 @@ const logFlushDelay = 100 * time.Millisecond
 // statusPollInterval is how often the runtime is polled while waiting for a container to start.
 const statusPollInterval = 50 * time.Millisecond
 
-// logWaitingRuntime delays ContainerStatus until the container is running or its log is complete. This is needed because
-// ReadLogs (k8s.io/cri-client/pkg/logs) stops following a log as soon as it sees any state other than "running".
+// logWaitingRuntime delays ContainerStatus until the container is running or its log is complete. This is needed
+// because ReadLogs (k8s.io/cri-client/pkg/logs) stops following a log as soon as it sees any state other than
+// "running".
 type logWaitingRuntime struct{ internalapi.RuntimeService }
 
 // ContainerStatus waits until the container has started, and returns its status. The wait is needed because a container
@@ -48,7 +49,7 @@ func (r logWaitingRuntime) ContainerStatus(ctx context.Context, id string,
 	select {
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-time.After(min(remaining, logFlushDelay)): // remaining is too long if the clock was set back
+	case <-time.After(min(remaining, logFlushDelay)): // capped, in case the system clock was set back
 		return response, nil
 	}
 }
