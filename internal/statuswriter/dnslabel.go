@@ -37,7 +37,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 		if isMinatoDNS(server) {
 			continue
 		}
-		if !minatoHasLabel || slices.ContainsFunc(server.Status.Conditions, isReady) {
+		if !minatoHasLabel || slices.ContainsFunc(server.Status.Conditions, isPodReadyCondition) {
 			return nil // another DNS server is in use
 		}
 	}
@@ -57,6 +57,6 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 
 func isMinatoDNS(p corev1.Pod) bool { return p.Labels["app.kubernetes.io/name"] == "minato-dns" }
 
-func isReady(c corev1.PodCondition) bool {
+func isPodReadyCondition(c corev1.PodCondition) bool {
 	return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 }

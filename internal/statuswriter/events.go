@@ -18,19 +18,19 @@ import (
 // reasonOtherLoadBalancer is the Event reason for a Service that minato leaves to another load balancer.
 const reasonOtherLoadBalancer = "StandingAside"
 
-// reportStandby records an Event on each LoadBalancer Service, and a note on the status board, to say that another load
+// reportOtherLoadBalancer records an Event on each LoadBalancer Service, and a note on the status board, to say that another load
 // balancer assigns the addresses.
-func (w *AddressWriter) reportStandby(s *model.Snapshot) {
+func (w *AddressWriter) reportOtherLoadBalancer(s *model.Snapshot) {
 	l := s.LoadBalancing
 	if l == nil {
 		return
 	}
 	// If the configuration has changed, forget the last snapshot, so that the diff below lists every Service.
-	if w.standbySnapshot != nil && w.standbySnapshot.LoadBalancing != l {
-		w.standbySnapshot = nil
+	if w.otherLoadBalancerSnapshot != nil && w.otherLoadBalancerSnapshot.LoadBalancing != l {
+		w.otherLoadBalancerSnapshot = nil
 	}
 
-	for _, c := range model.Diff(w.standbySnapshot, s).Services {
+	for _, c := range model.Diff(w.otherLoadBalancerSnapshot, s).Services {
 		if l.Serves(c.New) {
 			w.problems.Set(AddressComponent, events.ServiceObject(c.Name), 0, events.Warning{
 				Reason: reasonOtherLoadBalancer,
@@ -42,7 +42,7 @@ func (w *AddressWriter) reportStandby(s *model.Snapshot) {
 		}
 	}
 
-	w.standbySnapshot = s
+	w.otherLoadBalancerSnapshot = s
 	w.cfg.Board.SetNote("", AddressComponent, "standing aside: "+l.OtherLoadBalancer+" serves load balancers")
 	w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 }

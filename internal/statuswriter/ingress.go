@@ -51,26 +51,26 @@ type IngressConfig struct {
 // records Events about problems with these Ingresses. If IngressConfig.ProxyPorts is set, it also manages the Service
 // that exposes the proxies. Only the leader runs it.
 type IngressWriter struct {
-	cfg               IngressConfig
-	plan              *routes.Plan
-	problems          *events.Recorder
-	hasIngressesSince time.Time                           // zero while there is no Ingress to serve
-	classEnsured      bool                                // the IngressClass exists, or is not needed
-	assignedStatuses  map[model.IngressName]ingressStatus // for Ingresses that minato serves or used to serve
-	writtenState      ingressState
-	pods              podsState // only with IngressConfig.Pods
-	loggedCertProblem string    // last logged problem with the default certificate
+	cfg                 IngressConfig
+	plan                *routes.Plan
+	problems            *events.Recorder
+	hasIngressesSince   time.Time                           // zero while there is no Ingress to serve
+	ingressClassChecked bool                                // the IngressClass exists, or is not needed
+	assignedStatuses    map[model.IngressName]ingressStatus // for Ingresses that minato serves or used to serve
+	writtenInputs       statusInputs
+	pods                ingressPodsState // only with IngressConfig.Pods
+	loggedCertProblem   string           // last logged problem with the default certificate
 
 	services            serviceReconciler
 	noAddressSince      map[string]time.Time // by class with a dedicated address
 	loggedClassProblems map[classProblem]bool
 }
 
-// ingressState summarizes the inputs of the Ingress statuses and Events. While it is unchanged, nothing needs to be
+// statusInputs summarizes the inputs of the Ingress statuses and Events. While it is unchanged, nothing needs to be
 // written.
-type ingressState struct {
+type statusInputs struct {
 	planVersion int
-	locations   string
+	decisions   string
 }
 
 // proxyNode is a node whose Ingress proxy accepts requests.
@@ -90,7 +90,7 @@ func NewIngressWriter(cfg IngressConfig) *IngressWriter {
 		noAddressSince: map[string]time.Time{},
 		services: serviceReconciler{
 			listensOnTargetPort: cfg.ListensOnTargetPort,
-			targetsByClass:      map[string]routes.Ports{},
+			targetPortsByClass:  map[string]routes.Ports{},
 			writer: proxyservice.Writer{
 				Client:       cfg.Client,
 				FieldManager: ingressFieldManager,
@@ -152,31 +152,31 @@ func (w *IngressWriter) reconcile(
 		if err := w.ensureClass(ctx); err != nil {
 			return 0, err
 		}
-		errs = append(errs, w.services.reconcileShared(ctx, s, w.plan, nodes))
+		errs = append(errs, w.services.reconcileSharedService(ctx, s, w.plan, nodes))
 	}
 
 	if w.cfg.ListensOnTargetPort != nil {
-		errs = append(errs, w.services.reconcileClasses(ctx, s, w.plan))
+		errs = append(errs, w.services.reconcileClassServices(ctx, s, w.plan))
 	}
 
-	shared, wait := w.locateShared(s, nodes)
-	locations := map[string]location{"": shared}
+	shared, wait := w.decideSharedStatus(s, nodes)
+	locations := map[string]statusDecision{"": shared}
 	for _, class := range w.plan.DedicatedClasses() {
-		loc, classWait := w.locateClass(s, class)
+		loc, classWait := w.decideClassStatus(s, class)
 		locations[class] = loc
 		wait = shorterWait(wait, classWait)
 	}
 
-	state := ingressState{planVersion: w.plan.IngressVersion(), locations: fmt.Sprint(locations)}
-	if state == w.writtenState && wait == 0 && !due {
+	state := statusInputs{planVersion: w.plan.IngressVersion(), decisions: fmt.Sprint(locations)}
+	if state == w.writtenInputs && wait == 0 && !due {
 		return 0, errors.Join(errs...) // only endpoints have changed
 	}
 
 	// Remember the state only if all writes succeed and no address is awaited. Otherwise the next call writes again.
-	w.writtenState = ingressState{}
+	w.writtenInputs = statusInputs{}
 	err = w.writeStatuses(ctx, s, locations)
 	if err == nil && wait == 0 {
-		w.writtenState = state
+		w.writtenInputs = state
 	}
 
 	w.recordProblems(s, locations)
@@ -193,10 +193,10 @@ func (w *IngressWriter) updatePlan(s *model.Snapshot) {
 	}
 }
 
-// locateShared returns the location of the Ingresses whose class has no dedicated address. wait is the time that the
+// decideSharedStatus returns the location of the Ingresses whose class has no dedicated address. wait is the time that the
 // load balancer has left to assign an address.
-func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxyNode) (loc location, wait time.Duration) {
-	loc.status.addrs, wait = w.sharedAddrs(s, nodes)
+func (w *IngressWriter) decideSharedStatus(s *model.Snapshot, nodes []proxyNode) (loc statusDecision, wait time.Duration) {
+	loc.status.addrs, wait = w.sharedProxyAddrs(s, nodes)
 	loc.keepStatus = wait > 0
 	switch {
 	case !loc.status.isEmpty() || loc.keepStatus:
@@ -221,7 +221,7 @@ func (w *IngressWriter) locateShared(s *model.Snapshot, nodes []proxyNode) (loc 
 
 // writeStatuses updates the status of each Ingress from locations, which is keyed by dedicated class ("" for the shared
 // address). It remembers each status, so that it can clear it when minato stops serving the Ingress.
-func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, locations map[string]location) error {
+func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, locations map[string]statusDecision) error {
 	var errs []error
 	assigned := map[model.IngressName]ingressStatus{}
 	for ing := range s.Ingresses() {
@@ -259,7 +259,7 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, lo
 // ensureClass creates minato's IngressClass if the cluster has no IngressClass at all. The class is the default one, so
 // that Ingresses without a class are served. After the first success, ensureClass does nothing.
 func (w *IngressWriter) ensureClass(ctx context.Context) error {
-	if w.classEnsured {
+	if w.ingressClassChecked {
 		return nil
 	}
 
@@ -278,16 +278,16 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 		return fmt.Errorf("create the IngressClass: %w", err)
 	}
 
-	w.classEnsured = true
+	w.ingressClassChecked = true
 	return nil
 }
 
-// sharedAddrs returns the load balancer addresses of the proxy Service. If there are none, it falls back to the
+// sharedProxyAddrs returns the load balancer addresses of the proxy Service. If there are none, it falls back to the
 // addresses of the nodes whose proxies use the default ports.
 //
 // The load balancer gets ReportDelay before that fallback, so that the status does not change twice. wait is the time
 // that is left.
-func (w *IngressWriter) sharedAddrs(s *model.Snapshot, nodes []proxyNode) (addrs []netip.Addr, wait time.Duration) {
+func (w *IngressWriter) sharedProxyAddrs(s *model.Snapshot, nodes []proxyNode) (addrs []netip.Addr, wait time.Duration) {
 	if w.plan.Empty() {
 		w.hasIngressesSince = time.Time{}
 		return nil, 0
@@ -297,7 +297,7 @@ func (w *IngressWriter) sharedAddrs(s *model.Snapshot, nodes []proxyNode) (addrs
 	}
 
 	if svc := s.Service(ProxyService); svc != nil && len(nodes) > 0 {
-		addrs = w.withoutStranded(s, svc.LoadBalancerAddrs, svc)
+		addrs = w.withoutFormerNetworkAddrs(s, svc.LoadBalancerAddrs, svc)
 		if len(addrs) > 0 {
 			return addrs, 0
 		}
@@ -336,7 +336,7 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 
 // recordProblems records an Event for each Ingress problem that lasts for ReportDelay. A location without an address is
 // a problem for every Ingress that uses it.
-func (w *IngressWriter) recordProblems(s *model.Snapshot, locations map[string]location) {
+func (w *IngressWriter) recordProblems(s *model.Snapshot, locations map[string]statusDecision) {
 	problems := events.ProblemsByObject{}
 	for i := range s.Ingresses() {
 		o := model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Name: i.Name, UID: i.UID}

@@ -10,16 +10,16 @@ import (
 	"minato/internal/model"
 )
 
-// location is the address that a group of Ingresses shares, in the form of their status.
-type location struct {
+// statusDecision is the address that a group of Ingresses shares, in the form of their status.
+type statusDecision struct {
 	status          ingressStatus
 	keepStatus      bool   // leave the current status of the Ingresses unchanged
 	noAddressReason string // why the Ingresses have no address, if that is a problem
 }
 
-// locateClass returns the location of a class with a dedicated address. It never falls back to node addresses. wait is
+// decideClassStatus returns the location of a class with a dedicated address. It never falls back to node addresses. wait is
 // the time that the class's Service has left to get an address.
-func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc location, wait time.Duration) {
+func (w *IngressWriter) decideClassStatus(s *model.Snapshot, class string) (loc statusDecision, wait time.Duration) {
 	name := model.ClassService(class)
 	svc := s.Service(name)
 	loc.noAddressReason = w.plan.UnreachableReason(class)
@@ -27,7 +27,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc locati
 		loc.keepStatus = svc != nil // the Service may point at Ingress pods, which write the status themselves
 	} else if svc.HasReadyBackend() {
 		loc.status = (&IngressPods{Service: name}).desiredStatus(s)
-		loc.status.addrs = w.withoutStranded(s, loc.status.addrs, svc)
+		loc.status.addrs = w.withoutFormerNetworkAddrs(s, loc.status.addrs, svc)
 	}
 
 	if !loc.status.isEmpty() {
@@ -42,7 +42,7 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc locati
 
 	wait = w.cfg.ReportDelay - time.Since(w.noAddressSince[class])
 	if wait > 0 {
-		return location{keepStatus: true}, wait
+		return statusDecision{keepStatus: true}, wait
 	}
 	if loc.noAddressReason == "" {
 		loc.noAddressReason = fmt.Sprintf("it has no address, because Service %s has none, or no ready endpoint; see "+
@@ -51,9 +51,9 @@ func (w *IngressWriter) locateClass(s *model.Snapshot, class string) (loc locati
 	return loc, 0
 }
 
-// withoutStranded returns addrs without the stranded load balancer addresses of svc. An address is stranded if the
+// withoutFormerNetworkAddrs returns addrs without the stranded load balancer addresses of svc. An address is stranded if the
 // nodes have moved out of its network.
-func (w *IngressWriter) withoutStranded(s *model.Snapshot, addrs []netip.Addr, svc *model.Service) []netip.Addr {
+func (w *IngressWriter) withoutFormerNetworkAddrs(s *model.Snapshot, addrs []netip.Addr, svc *model.Service) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, w.cfg.FormerNetworks, a)
 		return stranded && slices.Contains(svc.LoadBalancerAddrs, a)

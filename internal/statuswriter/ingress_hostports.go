@@ -19,7 +19,7 @@ import (
 // HostPortIndex finds the pods that use TCP hostPorts, by node. It is safe for concurrent use.
 type HostPortIndex struct{ pods cache.Indexer }
 
-const hostPortIndex = "pods with hostPorts by node"
+const hostPortIndexName = "pods with hostPorts by node"
 
 // WatchHostPorts adds a HostPortIndex to a pod informer. It calls changed when a pod with a hostPort appears or goes
 // away.
@@ -31,7 +31,7 @@ func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPortIn
 		return nil, nil
 	}
 
-	err := pods.AddIndexers(cache.Indexers{hostPortIndex: indexByNode})
+	err := pods.AddIndexers(cache.Indexers{hostPortIndexName: indexByNode})
 	if err == nil {
 		_, err = pods.AddEventHandler(cache.FilteringResourceEventHandler{
 			FilterFunc: func(o any) bool {
@@ -83,7 +83,7 @@ func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConfl
 		return nil
 	}
 
-	pods, _ := h.pods.ByIndex(hostPortIndex, node.Name) // the index exists
+	pods, _ := h.pods.ByIndex(hostPortIndexName, node.Name) // the index exists
 	for _, o := range pods {
 		pod := o.(*corev1.Pod)
 		for _, p := range hostPorts(pod) {

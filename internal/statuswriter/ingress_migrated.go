@@ -44,7 +44,7 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 
 		for _, c := range model.Diff(last, s).Services {
 			delete(migrated, c.Name)
-			if hasSliceOf(c.New, w.ProxyService.Name) {
+			if hasSliceManagedBy(c.New, w.ProxyService.Name) {
 				migrated[c.Name] = true
 			}
 		}
@@ -73,8 +73,8 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 	})
 }
 
-// hasSliceOf reports whether svc has an EndpointSlice whose managed-by label is manager. svc may be nil.
-func hasSliceOf(svc *model.Service, manager string) bool {
+// hasSliceManagedBy reports whether svc has an EndpointSlice whose managed-by label is manager. svc may be nil.
+func hasSliceManagedBy(svc *model.Service, manager string) bool {
 	return svc != nil &&
 		slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool { return s.ManagedBy == manager })
 }

@@ -101,7 +101,7 @@ func TestTheStatusStaysWhileIngressNginxRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := startTakeOver(t, "", balancer(oldFront, oldAddress), webSlice(oldFront, model.SelectorController, "10.244.1.1"))
 		w.updateSlice(webSlice(oldFront, model.SelectorController))
-		time.Sleep(predecessorRestartTimeout - 20*time.Second)
+		time.Sleep(ingressNginxRestartTimeout - 20*time.Second)
 		w.expectStatus(map[string]string{"old": oldAddress})
 		time.Sleep(20 * time.Second)
 		w.expectStatus(map[string]string{"old": ownAddress})

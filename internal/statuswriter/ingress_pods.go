@@ -84,16 +84,16 @@ const (
 	maxRepairDelay = 2 * time.Minute
 )
 
-// podsState is the state that an IngressWriter keeps between reconciles if the proxies are IngressPods.
-type podsState struct {
-	owned            map[model.IngressName]*ownedStatus // Ingresses that the pods serve
-	yieldingToAgents bool                               // agents still serve Ingresses
-	predecessors     predecessorTracker
-	noAddressSince   time.Time // zero while the pods have an address
+// ingressPodsState is the state that an IngressWriter keeps between reconciles if the proxies are IngressPods.
+type ingressPodsState struct {
+	statusByIngress      map[model.IngressName]*assignedStatus // Ingresses that the pods serve
+	agentsServeIngresses bool                                  // agents still serve Ingresses
+	ingressNginx         ingressNginxTracker
+	noAddressSince       time.Time // zero while the pods have an address
 }
 
-// ownedStatus tracks the status that the Ingress pods have assigned to one Ingress.
-type ownedStatus struct {
+// assignedStatus tracks the status that the Ingress pods have assigned to one Ingress.
+type assignedStatus struct {
 	uid    string
 	status ingressStatus
 	// ingressAtLastWrite is the Ingress as the snapshot had it just before the last write.
@@ -108,7 +108,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	due bool) (requeueAfter time.Duration, err error) {
 	proxySvc := w.cfg.Pods.Service
 	agentsServe := IsServedByAgents(s.Service(ProxyService))
-	if agentsServe && !w.pods.yieldingToAgents {
+	if agentsServe && !w.pods.agentsServeIngresses {
 		w.cfg.Log.Info("agents still serve Ingresses, and write their status; to finish the move, delete this Service "+
 			"or let it select the Ingress pods", "service", ProxyService)
 	}
@@ -124,7 +124,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	wait := max(w.cfg.ReportDelay-time.Since(w.pods.noAddressSince), 0)
 
 	// Classes whose clients still use the address of ingress-nginx inherit their status from it.
-	inherited, recheckAfter := w.pods.predecessors.statusesByClass(s, proxySvc)
+	inherited, recheckAfter := w.pods.ingressNginx.statusesByClass(s, proxySvc)
 	noAddressReason := ""
 	if podsStatus.isEmpty() && wait == 0 && len(inherited) == 0 {
 		noAddressReason = fmt.Sprintf(
@@ -132,24 +132,24 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 			proxySvc, proxySvc.Namespace, proxySvc.Name)
 	}
 
-	state := ingressState{
+	state := statusInputs{
 		planVersion: w.plan.IngressVersion(),
-		locations:   fmt.Sprint(podsStatus, inherited, recheckAfter > 0, agentsServe, noAddressReason),
+		decisions:   fmt.Sprint(podsStatus, inherited, recheckAfter > 0, agentsServe, noAddressReason),
 	}
-	if state == w.writtenState && !due {
+	if state == w.writtenInputs && !due {
 		return 0, nil // only endpoints have changed
 	}
 
-	w.writtenState = ingressState{}
-	w.pods.yieldingToAgents = agentsServe
+	w.writtenInputs = statusInputs{}
+	w.pods.agentsServeIngresses = agentsServe
 	requeueAfter = shorterWait(wait, recheckAfter)
 
 	var errs []error
-	owned := map[model.IngressName]*ownedStatus{}
+	owned := map[model.IngressName]*assignedStatus{}
 	for ing := range s.Ingresses() {
-		record := w.pods.owned[ing.Name]
+		record := w.pods.statusByIngress[ing.Name]
 		if record == nil || record.uid != ing.UID {
-			record = &ownedStatus{uid: ing.UID}
+			record = &assignedStatus{uid: ing.UID}
 		}
 
 		inheritedStatus, inherits := inherited.forIngress(ing)
@@ -179,13 +179,13 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 		}
 	}
 
-	w.pods.owned = owned
+	w.pods.statusByIngress = owned
 	if err = errors.Join(errs...); err == nil {
-		w.writtenState = state
+		w.writtenInputs = state
 	}
 
 	if !agentsServe { // otherwise the agents report the problems
-		w.recordProblems(s, map[string]location{"": {noAddressReason: noAddressReason}})
+		w.recordProblems(s, map[string]statusDecision{"": {noAddressReason: noAddressReason}})
 	}
 	return requeueAfter, err
 }
@@ -206,10 +206,10 @@ func writtenByAgents(s *model.Snapshot, i *model.Ingress) bool {
 
 // enforceStatus writes the wanted status to an Ingress, and backs off if another controller keeps overwriting it. It
 // returns the time after which to check again, or 0 if the status is correct.
-func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, owned *ownedStatus,
+func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, owned *assignedStatus,
 	want ingressStatus) (requeueAfter time.Duration, err error) {
 	if !owned.status.equal(want) {
-		*owned = ownedStatus{uid: owned.uid, status: want}
+		*owned = assignedStatus{uid: owned.uid, status: want}
 	}
 
 	sinceWrite := time.Since(owned.writtenAt)

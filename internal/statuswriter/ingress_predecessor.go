@@ -7,12 +7,12 @@ import (
 	"minato/internal/model"
 )
 
-// predecessorRestartTimeout is how long ingress-nginx may be without pods before its Ingresses get the address of
+// ingressNginxRestartTimeout is how long ingress-nginx may be without pods before its Ingresses get the address of
 // minato's Service.
-const predecessorRestartTimeout = 2 * time.Minute
+const ingressNginxRestartTimeout = 2 * time.Minute
 
-// predecessorTracker tracks the ingress-nginx installations whose classes minato has taken over.
-type predecessorTracker struct {
+// ingressNginxTracker tracks the ingress-nginx installations whose classes minato has taken over.
+type ingressNginxTracker struct {
 	// noBackendsSince maps a class to the time when its ingress-nginx Service lost its last pod. The time is zero while
 	// the Service has pods. A class whose Service never had pods has no entry.
 	noBackendsSince map[string]time.Time
@@ -32,7 +32,7 @@ func (is inheritedStatuses) forIngress(i *model.Ingress) (status ingressStatus, 
 
 // statusesByClass derives the inherited statuses from the Services of ingress-nginx. proxySvc is minato's own Service.
 // requeueAfter is the time until a restart timeout expires and changes the result.
-func (p *predecessorTracker) statusesByClass(
+func (p *ingressNginxTracker) statusesByClass(
 	s *model.Snapshot, proxySvc model.ServiceName,
 ) (byClass inheritedStatuses, requeueAfter time.Duration) {
 	byClass = inheritedStatuses{}
@@ -53,7 +53,7 @@ func (p *predecessorTracker) statusesByClass(
 			// ingress-nginx still has pods, which write the status.
 			p.noBackendsSince[c.Class] = time.Time{}
 			byClass[c.Class] = ingressStatus{}
-		case hasSliceOf(publishSvc, proxySvc.Name):
+		case hasSliceManagedBy(publishSvc, proxySvc.Name):
 			// The Service of ingress-nginx was migrated to minato's pods, so publish its address.
 			p.noBackendsSince[c.Class] = time.Time{}
 			byClass[c.Class] = statusFromPublishService(s, publishSvc)
@@ -62,7 +62,7 @@ func (p *predecessorTracker) statusesByClass(
 			if lostAt.IsZero() {
 				p.noBackendsSince[c.Class] = time.Now()
 			}
-			remaining := predecessorRestartTimeout - time.Since(p.noBackendsSince[c.Class])
+			remaining := ingressNginxRestartTimeout - time.Since(p.noBackendsSince[c.Class])
 			if remaining > 0 {
 				byClass[c.Class] = ingressStatus{}
 				requeueAfter = shorterWait(requeueAfter, remaining)

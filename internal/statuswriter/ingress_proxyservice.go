@@ -109,12 +109,12 @@ func sliceNames(n model.ServiceName) []string {
 type serviceReconciler struct {
 	writer              proxyservice.Writer
 	listensOnTargetPort func(node string, port uint16) (listening, known bool)
-	targetsByClass      map[string]routes.Ports // last chosen target ports; the snapshot may not show the Service yet
+	targetPortsByClass  map[string]routes.Ports // last chosen target ports; the snapshot may not show the Service yet
 }
 
-// reconcileShared creates or updates the Service for the shared address. If there are no Ingresses, it deletes the
+// reconcileSharedService creates or updates the Service for the shared address. If there are no Ingresses, it deletes the
 // Service, unless the user has customized it.
-func (r *serviceReconciler) reconcileShared(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
+func (r *serviceReconciler) reconcileSharedService(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
 	nodes []proxyNode) error {
 	existing := s.Service(ProxyService)
 	switch {
@@ -143,9 +143,9 @@ func isCustomized(svc *model.Service) bool {
 	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DSR
 }
 
-// reconcileClasses manages the Services of the classes that have a dedicated address. These Services exist even without
+// reconcileClassServices manages the Services of the classes that have a dedicated address. These Services exist even without
 // an Ingress, so that users can choose their addresses in advance.
-func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
+func (r *serviceReconciler) reconcileClassServices(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
 	var errs []error
 	for _, class := range plan.DedicatedClasses() {
 		desired := desiredService{name: model.ClassService(class), class: class}
@@ -186,7 +186,7 @@ func (r *serviceReconciler) reconcileClasses(ctx context.Context, s *model.Snaps
 // returns zero ports if no pair is free.
 func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Plan, class string) routes.Ports {
 	if targets := plan.TargetPorts(class); targets != (routes.Ports{}) {
-		r.targetsByClass[class] = targets
+		r.targetPortsByClass[class] = targets
 		return targets
 	}
 
@@ -201,14 +201,14 @@ func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Pl
 		}
 	}
 
-	for other, o := range r.targetsByClass {
+	for other, o := range r.targetPortsByClass {
 		if other != class {
 			used[o.HTTP], used[o.HTTPS] = true, true
 		}
 	}
 
 	// Keep the pair chosen earlier if it is still free. Otherwise take the first free pair.
-	targets := r.targetsByClass[class]
+	targets := r.targetPortsByClass[class]
 	for next := uint16(model.FirstClassTargetPort); used[targets.HTTP] || used[targets.HTTPS]; next += 2 {
 		if next >= model.LastClassTargetPort {
 			return routes.Ports{}
@@ -216,7 +216,7 @@ func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Pl
 		targets = routes.Ports{HTTP: next, HTTPS: next + 1}
 	}
 
-	r.targetsByClass[class] = targets
+	r.targetPortsByClass[class] = targets
 	return targets
 }
 

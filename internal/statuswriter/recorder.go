@@ -20,11 +20,11 @@ const (
 //
 // The leader calls Run. Other processes know only the problems of their own node, and call RunForNode.
 type EventRecorder struct {
-	api          API
-	reportDelay  time.Duration
-	nodeOnly     bool
-	lastSnapshot *model.Snapshot
-	problems     *events.Recorder
+	api                     API
+	reportDelay             time.Duration
+	recordsNodeProblemsOnly bool
+	lastSnapshot            *model.Snapshot
+	problems                *events.Recorder
 }
 
 // Event reasons for problems found in snapshots. They double as observer names in the events.Recorder, where they
@@ -65,7 +65,7 @@ func (r *EventRecorder) Run(ctx context.Context) error {
 
 // RunForNode is like Run, but records only the problems reported with Warn, and quarantined objects.
 func (r *EventRecorder) RunForNode(ctx context.Context) error {
-	r.nodeOnly = true
+	r.recordsNodeProblemsOnly = true
 	return r.Run(ctx)
 }
 
@@ -75,7 +75,7 @@ func (r *EventRecorder) recordProblems(s *model.Snapshot) {
 	for _, c := range model.Diff(r.lastSnapshot, s).Services {
 		if c.New == nil {
 			r.problems.Forget(events.ServiceObject(c.Name))
-		} else if !r.nodeOnly {
+		} else if !r.recordsNodeProblemsOnly {
 			r.problems.Set(events.NotAsWritten, events.ServiceObject(c.Name), r.reportDelay,
 				events.FromFindings(c.New.Findings)...)
 		}
@@ -85,7 +85,7 @@ func (r *EventRecorder) recordProblems(s *model.Snapshot) {
 		r.recordQuarantined(s.Quarantined)
 	}
 
-	if !r.nodeOnly && !slices.Equal(r.lastSnapshot.Conflicts(), s.Conflicts()) {
+	if !r.recordsNodeProblemsOnly && !slices.Equal(r.lastSnapshot.Conflicts(), s.Conflicts()) {
 		conflicts := events.ProblemsByObject{}
 		for _, c := range s.Conflicts() {
 			conflicts.Add(events.ServiceObject(c.Loser), reasonAddressTaken,

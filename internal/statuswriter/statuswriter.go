@@ -49,14 +49,14 @@ const (
 // AddressWriter keeps the status of LoadBalancer Services in sync with the allocations of package ipam. Create one with
 // NewAddressWriter.
 type AddressWriter struct {
-	cfg             AddressConfig
-	limiter         flowcontrol.RateLimiter
-	lastSnapshot    *model.Snapshot // last snapshot passed to detectChanges
-	standbySnapshot *model.Snapshot // last snapshot passed to reportStandby; nil while minato assigns addresses
-	problems        *events.Recorder
-	allocator       ipam.IncrementalAllocator
-	// unfinished holds the Services whose last decision was not applied, or caused a warning.
-	unfinished ipam.ServiceSet
+	cfg                       AddressConfig
+	limiter                   flowcontrol.RateLimiter
+	lastSnapshot              *model.Snapshot // last snapshot passed to detectChanges
+	otherLoadBalancerSnapshot *model.Snapshot // last snapshot passed to reportOtherLoadBalancer; nil while minato assigns addresses
+	problems                  *events.Recorder
+	allocator                 ipam.IncrementalAllocator
+	// unfinishedServices holds the Services whose last decision was not applied, or caused a warning.
+	unfinishedServices ipam.ServiceSet
 	// recentWrites holds the writes of this process that no snapshot shows yet.
 	recentWrites map[model.ServiceName]recentWrite
 	pending      pendingWrites
@@ -144,27 +144,27 @@ func (w *AddressWriter) detectChanges(s *model.Snapshot) bool {
 // reconcile allocates addresses for a snapshot, writes the statuses that differ, and reports the outcome. It returns
 // the delay until the next reconcile, or 0 to wait for a change.
 func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (requeueAfter time.Duration) {
-	w.pruneRecords(s)
-	plan := w.allocator.Next(s, w.recentAssignments(), w.sharingEdited, w.unfinished)
+	w.pruneServiceState(s)
+	plan := w.allocator.Next(s, w.recentAssignments(), w.sharingEdited, w.unfinishedServices)
 	if plan == nil {
 		// Load balancing is off, or another load balancer assigns the addresses. Only the latter counts as in sync.
 		w.inSync = s.LoadBalancing != nil
 		w.reportFindings(nil, nil)
-		w.reportStandby(s)
+		w.reportOtherLoadBalancer(s)
 		return 0
 	}
 
-	w.standbySnapshot = nil
+	w.otherLoadBalancerSnapshot = nil
 	withholdReleasedAddrs(plan.Decisions, w.pending.releasedAddrs())
 
 	// Select the decisions to apply now, skipping Services that are backing off or have a write in flight. Every Service
 	// counts as unfinished until its decision has been applied without a problem.
 	now := time.Now()
 	var toApply []*ipam.Decision
-	w.unfinished = ipam.ServiceSet{}
+	w.unfinishedServices = ipam.ServiceSet{}
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
-		w.unfinished[d.Service] = true
+		w.unfinishedServices[d.Service] = true
 		if !d.Changed() && w.pending.byService[d.Service] == nil { // a pending write can still fail
 			delete(w.sharingEdited, d.Service)
 		}
@@ -175,7 +175,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 		}
 	}
 
-	inUse, err := w.probeNewAddrs(ctx, toApply)
+	inUse, err := w.anyNewAddrInUse(ctx, toApply)
 	switch {
 	case err != nil && ctx.Err() == nil:
 		w.inSync = false
@@ -198,7 +198,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 		if b, failed := w.backoff[d.Service]; failed && w.pending.byService[d.Service] == nil {
 			requeueAfter = shorterWait(requeueAfter, b.delay)
 		} else if finished && problems[events.ServiceObject(d.Service)] == nil {
-			delete(w.unfinished, d.Service)
+			delete(w.unfinishedServices, d.Service)
 		}
 	}
 
@@ -225,8 +225,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 // probeRetryDelay is how long to wait after probing the network for address conflicts has failed.
 const probeRetryDelay = 2 * time.Second
 
-// probeNewAddrs reports whether another host on the network uses any address that the decisions newly assign.
-func (w *AddressWriter) probeNewAddrs(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
+// anyNewAddrInUse reports whether another host on the network uses any address that the decisions newly assign.
+func (w *AddressWriter) anyNewAddrInUse(ctx context.Context, decisions []*ipam.Decision) (bool, error) {
 	if w.cfg.ProbeAddrs == nil {
 		return false, nil
 	}
@@ -293,9 +293,9 @@ func (w *AddressWriter) recordWriteResult(write *pendingWrite) {
 		"error", write.err)
 }
 
-// pruneRecords drops the state of Services that are gone or no longer served, and the recent writes that the snapshot
+// pruneServiceState drops the state of Services that are gone or no longer served, and the recent writes that the snapshot
 // shows or that have timed out.
-func (w *AddressWriter) pruneRecords(s *model.Snapshot) {
+func (w *AddressWriter) pruneServiceState(s *model.Snapshot) {
 	for n, last := range w.recentWrites {
 		svc := s.Service(n)
 		observed := svc == nil || slices.Equal(svc.LoadBalancerAddrs, last.addrs)

@@ -21,21 +21,21 @@ type UnreachableRecorder struct {
 	reportDelay time.Duration
 	problems    *events.Recorder
 
-	lastSnapshot *model.Snapshot
-	atRisk       map[model.ServiceName]bool
-	plan         *announce.Plan // empty while no Service is at risk, to save memory
+	lastSnapshot    *model.Snapshot
+	watchedServices map[model.ServiceName]bool
+	plan            *announce.Plan // empty while no Service is at risk, to save memory
 }
 
 // NewUnreachableRecorder returns an UnreachableRecorder that reports a problem once it has lasted for reportDelay (2 s
 // if zero). The snapshots from api must include which nodes send heartbeats.
 func NewUnreachableRecorder(api API, reportDelay time.Duration) *UnreachableRecorder {
 	return &UnreachableRecorder{
-		api:          api,
-		reportDelay:  cmp.Or(reportDelay, defaultReportDelay),
-		problems:     api.newRecorder(nil),
-		lastSnapshot: model.EmptySnapshot(),
-		atRisk:       map[model.ServiceName]bool{},
-		plan:         &announce.Plan{},
+		api:             api,
+		reportDelay:     cmp.Or(reportDelay, defaultReportDelay),
+		problems:        api.newRecorder(nil),
+		lastSnapshot:    model.EmptySnapshot(),
+		watchedServices: map[model.ServiceName]bool{},
+		plan:            &announce.Plan{},
 	}
 }
 
@@ -53,24 +53,24 @@ func (r *UnreachableRecorder) Run(ctx context.Context) error {
 func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 	toCheck := map[model.ServiceName]bool{}
 	for _, c := range model.Diff(r.lastSnapshot, s).Services {
-		if isAtRisk(c.New) {
-			r.atRisk[c.Name] = true
+		if mayBeAnnouncedWithoutPods(c.New) {
+			r.watchedServices[c.Name] = true
 			toCheck[c.Name] = true
-		} else if r.atRisk[c.Name] {
-			delete(r.atRisk, c.Name)
+		} else if r.watchedServices[c.Name] {
+			delete(r.watchedServices, c.Name)
 			r.problems.Forget(events.ServiceObject(c.Name))
 		}
 	}
 
 	plan := &announce.Plan{}
-	if len(r.atRisk) > 0 {
+	if len(r.watchedServices) > 0 {
 		plan = r.plan.Next(s)
 		plan.Diff(r.plan, func(_ netip.Addr, _, now *announce.Announcement) {
 			if now == nil {
 				return
 			}
 			for _, name := range now.Services {
-				toCheck[name] = r.atRisk[name]
+				toCheck[name] = r.watchedServices[name]
 			}
 		})
 	}
@@ -87,8 +87,8 @@ func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 	r.plan = plan
 }
 
-// isAtRisk reports whether a Service's address may be announced by a node that runs none of its pods. s may be nil.
-func isAtRisk(s *model.Service) bool {
+// mayBeAnnouncedWithoutPods reports whether a Service's address may be announced by a node that runs none of its pods. s may be nil.
+func mayBeAnnouncedWithoutPods(s *model.Service) bool {
 	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.SharingKey != "" || s.DSR)
 }
 

@@ -9,8 +9,8 @@ import (
 	"minato/internal/model"
 )
 
-// withCallers returns a copy of known, a map from pod name to workload, with the calling pod of each call added.
-func withCallers(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
+// mergeCallerWorkloads returns a copy of known, a map from pod name to workload, with the calling pod of each call added.
+func mergeCallerWorkloads(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
 	workloads := map[string]model.ObjectRef{}
 	maps.Copy(workloads, known)
 	for _, c := range calls {
@@ -39,7 +39,7 @@ func (g *graph) addCall(c *check.Call) {
 		return
 	}
 
-	to := g.resolveBox(serviceRef(name))
+	to := g.boxRepresenting(serviceRef(name))
 	if s == nil {
 		to.Detail = "not found"
 	} else if i := slices.IndexFunc(s.Ports, func(p model.Port) bool { return p.Port == c.Port }); i >= 0 {

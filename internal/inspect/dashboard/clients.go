@@ -18,29 +18,29 @@ const (
 
 // client is one end of a connection.
 type client struct {
-	workload model.ObjectRef
-	origin   string // in the format of explain.Query.From
+	workload    model.ObjectRef
+	explainFrom string // in the format of explain.Query.From
 }
 
 // clientIndex maps addresses and pods to their workloads. It is built anew for each listing of connections.
 type clientIndex struct {
 	snapshot         *model.Snapshot
-	pods             map[netip.Addr]client
+	clientsByAddr    map[netip.Addr]client
 	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
-	originByWorkload map[model.ObjectRef]string // the origin of one running pod
+	sourceByWorkload map[model.ObjectRef]string // the origin of one running pod
 	// The kernel tracks connections for longer than their pods live. So used records the pods that were looked up, and
 	// becomes the next index's previous.
-	used, previous map[netip.Addr]client
+	lookedUpPods, previousPods map[netip.Addr]client
 }
 
 func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr]client) *clientIndex {
 	index := &clientIndex{
 		snapshot:         s,
-		pods:             map[netip.Addr]client{},
+		clientsByAddr:    map[netip.Addr]client{},
 		workloads:        map[string]model.ObjectRef{},
-		originByWorkload: map[model.ObjectRef]string{},
-		used:             map[netip.Addr]client{},
-		previous:         previous,
+		sourceByWorkload: map[model.ObjectRef]string{},
+		lookedUpPods:     map[netip.Addr]client{},
+		previousPods:     previous,
 	}
 
 	for i := range pods {
@@ -53,28 +53,28 @@ func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr
 		}
 
 		// Represent each workload by its running pod with the smallest name, so that the choice is stable.
-		current := index.originByWorkload[c.workload]
-		if !p.IsTerminated() && (current == "" || c.origin < current) {
-			index.originByWorkload[c.workload] = c.origin
+		current := index.sourceByWorkload[c.workload]
+		if !p.IsTerminated() && (current == "" || c.explainFrom < current) {
+			index.sourceByWorkload[c.workload] = c.explainFrom
 		}
 
 		// The address of a terminated pod may have been reused, so a running pod takes precedence.
 		for _, a := range []netip.Addr{p.Addr, p.SecondaryAddr} {
-			_, taken := index.pods[a]
+			_, taken := index.clientsByAddr[a]
 			if a.IsValid() && (!taken || !p.IsTerminated()) {
-				index.pods[a] = c
+				index.clientsByAddr[a] = c
 			}
 		}
 	}
 	return index
 }
 
-// addProxies adds the addresses from which the proxies of `minato up` connect while there are NetworkPolicies.
-func (d *clientIndex) addProxies() {
+// addProxySourceAddrs adds the addresses from which the proxies of `minato up` connect while there are NetworkPolicies.
+func (d *clientIndex) addProxySourceAddrs() {
 	for n := range d.snapshot.Nodes() {
 		for _, cidr := range n.PodCIDRs {
 			a := netpol.ProxySourceAddr(cidr)
-			d.pods[a] = client{model.ObjectRef{Kind: kindProxy}, a.String()}
+			d.clientsByAddr[a] = client{model.ObjectRef{Kind: kindProxy}, a.String()}
 		}
 	}
 }
@@ -82,12 +82,12 @@ func (d *clientIndex) addProxies() {
 // clientAt returns the client at an address, and remembers a known pod for the next index. pod is the client's
 // "namespace/name" if the flow reports one.
 func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
-	c, known := d.pods[a]
+	c, known := d.clientsByAddr[a]
 	if !known {
-		c, known = d.previous[a]
+		c, known = d.previousPods[a]
 	}
 	if known {
-		d.used[a] = c
+		d.lookedUpPods[a] = c
 		return c
 	}
 
@@ -102,11 +102,11 @@ func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	return client{model.ObjectRef{Kind: kindUnknown, ObjectName: model.ObjectName{Namespace: namespace}}, a.String()}
 }
 
-// liveOrigin returns the origin of a client. If the client's pod is gone, it returns another pod of the same workload,
+// runningSource returns the origin of a client. If the client's pod is gone, it returns another pod of the same workload,
 // or "" if none is left.
-func (d *clientIndex) liveOrigin(c client) string {
-	if pod, ok := strings.CutPrefix(c.origin, "pod/"); ok && d.workloads[pod] != c.workload {
-		return d.originByWorkload[c.workload]
+func (d *clientIndex) runningSource(c client) string {
+	if pod, ok := strings.CutPrefix(c.explainFrom, "pod/"); ok && d.workloads[pod] != c.workload {
+		return d.sourceByWorkload[c.workload]
 	}
-	return c.origin
+	return c.explainFrom
 }

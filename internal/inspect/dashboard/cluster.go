@@ -33,12 +33,12 @@ type Cluster struct {
 func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	c := &cluster{Cluster: target, ctx: ctx}
 	m := target.Mirror
-	c.reads.read = c.readView
-	c.reads.maxAge = mirror.MaxAge
-	c.pings.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
-	c.pings.maxAge = pingInterval
+	c.viewReader.read = c.readView
+	c.viewReader.maxAge = mirror.MaxAge
+	c.pinger.read = func(ctx context.Context) (struct{}, error) { return struct{}{}, m.Ping(ctx) }
+	c.pinger.maxAge = pingInterval
 
-	c.reads.refresh(context.WithoutCancel(ctx), m.Generation())
+	c.viewReader.refresh(context.WithoutCancel(ctx), m.Generation())
 	if err := c.outageError(); err != nil {
 		return Config{}, err
 	}
@@ -61,9 +61,9 @@ type cluster struct {
 	Cluster
 	ctx context.Context // used for all API requests, because all pages share their results
 
-	reads, pings throttledReader[struct{}]
-	revision     uint64
-	current      atomic.Pointer[clusterView] // from the last successful read
+	viewReader, pinger throttledReader[struct{}]
+	revision           uint64
+	current            atomic.Pointer[clusterView] // from the last successful read
 }
 
 // clusterView is the state of the cluster at one point in time.
@@ -72,7 +72,7 @@ type clusterView struct {
 
 	mu sync.Mutex // remote.Cluster is not safe for concurrent use
 	*remote.Cluster
-	attached bool // the state of minato's pods was loaded; only explanations need it
+	hasPodState bool // the state of minato's pods was loaded; only explanations need it
 }
 
 // readView reads the cluster from the mirror and makes the result the current view.
@@ -91,13 +91,13 @@ func (c *cluster) readView(context.Context) (struct{}, error) {
 
 // refresh pings the API server and, if it is reachable, brings the current view up to date.
 func (c *cluster) refresh(ctx context.Context) {
-	c.pings.refresh(ctx, 0)
-	if c.pings.lastError() == nil {
-		c.reads.refresh(ctx, c.Mirror.Generation())
+	c.pinger.refresh(ctx, 0)
+	if c.pinger.lastError() == nil {
+		c.viewReader.refresh(ctx, c.Mirror.Generation())
 	}
 }
 
-func (c *cluster) outageError() error { return cmp.Or(c.pings.lastError(), c.reads.lastError()) }
+func (c *cluster) outageError() error { return cmp.Or(c.pinger.lastError(), c.viewReader.lastError()) }
 
 func (c *cluster) Current() *model.Snapshot { return c.current.Load().snapshot }
 
@@ -115,9 +115,9 @@ func (c *cluster) explainConnection(_ context.Context, q explain.Query) (explain
 	m := c.lockCurrentView()
 	defer m.mu.Unlock()
 
-	if !m.attached {
+	if !m.hasPodState {
 		m.Attach(c.ctx, c.Installed)
-		m.attached = true
+		m.hasPodState = true
 	}
 	return m.Explain(q)
 }

@@ -44,7 +44,7 @@ import (
 )
 
 //go:embed page
-var files embed.FS
+var pageFiles embed.FS
 
 // Source provides the newest snapshot. source.Builder is one.
 type Source interface {
@@ -100,25 +100,25 @@ const (
 	pollInterval      = time.Second            // catches changes that produce no new snapshot
 	// checkInterval is the time after which an unchanged snapshot is checked again, because findings also depend on
 	// pods, their sockets and NetworkPolicies.
-	checkInterval  = 30 * time.Second
-	agentsInterval = 15 * time.Second
-	// flowsInterval is how often the connections of a local instance are listed. Remote clusters use agentsInterval.
+	checkInterval     = 30 * time.Second
+	agentPollInterval = 15 * time.Second
+	// flowsInterval is how often the connections of a local instance are listed. Remote clusters use agentPollInterval.
 	flowsInterval = 3 * time.Second
 )
 
 // server answers the requests of all open pages.
 type server struct {
 	Config
-	findings throttledReader[findings]
-	agents   throttledReader[AgentStatus]
-	traffic  throttledReader[traffic]
-	recorder recorder
+	findings    throttledReader[findings]
+	agentStatus throttledReader[AgentStatus]
+	traffic     throttledReader[traffic]
+	recorder    recorder
 }
 
 // Handler serves the page's files, the current state (/state), its changes (/events), the pods that can be sources
 // (/pods), and explanations (/explain).
 func Handler(c Config) http.Handler {
-	page, err := fs.Sub(files, "page")
+	page, err := fs.Sub(pageFiles, "page")
 	if err != nil {
 		panic(err) // the directory is embedded
 	}
@@ -126,14 +126,14 @@ func Handler(c Config) http.Handler {
 	s := &server{Config: c}
 	s.findings.read = s.runCheck
 	s.findings.maxAge = checkInterval
-	s.agents.read = c.AgentStatus
-	s.agents.maxAge = agentsInterval
+	s.agentStatus.read = c.AgentStatus
+	s.agentStatus.maxAge = agentPollInterval
 	s.recorder.Config = c
-	s.recorder.onAllowed = func() { s.findings.stale.Store(true) }
+	s.recorder.onDenialResolved = func() { s.findings.isStale.Store(true) }
 	s.traffic.read = s.recorder.readTraffic
 	s.traffic.maxAge = flowsInterval
 	if c.isRemote() {
-		s.traffic.maxAge = agentsInterval
+		s.traffic.maxAge = agentPollInterval
 	}
 
 	mux := http.NewServeMux()
@@ -163,7 +163,7 @@ func (s *server) refreshers() (refreshers []func(context.Context)) {
 	}
 	refreshers = append(refreshers, func(ctx context.Context) { s.findings.refresh(ctx, s.Source.Current().Revision) })
 	if s.AgentStatus != nil {
-		refreshers = append(refreshers, func(ctx context.Context) { s.agents.refresh(ctx, 0) })
+		refreshers = append(refreshers, func(ctx context.Context) { s.agentStatus.refresh(ctx, 0) })
 	}
 	if s.Flows != nil {
 		refreshers = append(refreshers, func(ctx context.Context) { s.traffic.refresh(ctx, 0) })

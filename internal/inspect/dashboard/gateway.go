@@ -86,7 +86,7 @@ func (i *Ingress) addRoute(newRoute func() Route) {
 // BackendTLSPolicies are added only if they have findings.
 func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 	add := func(ref model.ObjectRef, listed Ingress, matches bool) {
-		listed.Health = checked.gateways[ref]
+		listed.Health = checked.otherKinds[ref]
 		if listed.Broken {
 			out.Broken++
 		}
@@ -104,7 +104,7 @@ func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 		add(g.Ref, listed, matches)
 
 		for _, set := range g.ListenerSets {
-			if len(checked.gateways[set.Ref].Findings) > 0 {
+			if len(checked.otherKinds[set.Ref].Findings) > 0 {
 				add(set.Ref, Ingress{
 					Kind:      set.Ref.Kind,
 					Namespace: set.Ref.Namespace,
@@ -124,7 +124,7 @@ func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 	}
 
 	for p := range s.GatewayAPI.BackendTLSPolicies.Values() {
-		if f.includesNamespace(p.Ref.Namespace) && len(checked.gateways[p.Ref].Findings) > 0 {
+		if f.includesNamespace(p.Ref.Namespace) && len(checked.otherKinds[p.Ref].Findings) > 0 {
 			add(p.Ref, Ingress{
 				Kind:      p.Ref.Kind,
 				Namespace: p.Ref.Namespace,

@@ -45,7 +45,7 @@ func TestGatewaysAndRoutesAreListedAndDrawn(t *testing.T) {
 	stray := model.ObjectRef{Kind: model.KindHTTPRoute, ObjectName: model.ObjectName{Namespace: "default", Name: "stray"}}
 	listed := func(text string) (lines []string) {
 		var state State
-		addIngresses(&state, s, findings{gateways: map[model.ObjectRef]Health{stray: {Broken: true, Rank: 1}}},
+		addIngresses(&state, s, findings{otherKinds: map[model.ObjectRef]Health{stray: {Broken: true, Rank: 1}}},
 			filter{text: text})
 		for _, i := range state.Ingresses {
 			r, err := trace.Explain(explain.World{Snapshot: s, FromManifests: true},

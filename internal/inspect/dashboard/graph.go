@@ -16,8 +16,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxLabels limits the labels of an Edge.
-const maxLabels = 4
+// maxEdgeLabels limits the labels of an Edge.
+const maxEdgeLabels = 4
 
 // graph has all boxes and edges of a cluster. Their outcomes come from the last check and from the flows.
 type graph struct {
@@ -26,20 +26,20 @@ type graph struct {
 	filter   filter
 	boxes    map[string]*Box
 	edges    map[[2]string]*Edge
-	// aliases maps an object to the Box of another object that is drawn in its place. A workload is drawn as its Service,
+	// standInBoxes maps an object to the Box of another object that is drawn in its place. A workload is drawn as its Service,
 	// and a Gateway's Service as the Gateway.
-	aliases map[model.ObjectRef]*Box
-	routes  *route.Plan // nil until canaryPaths needs it
+	standInBoxes map[model.ObjectRef]*Box
+	routePlan    *route.Plan // nil until canaryPaths needs it
 }
 
 func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *graph {
 	g := &graph{
-		snapshot: s,
-		findings: checked,
-		filter:   f,
-		boxes:    map[string]*Box{},
-		edges:    map[[2]string]*Edge{},
-		aliases:  map[model.ObjectRef]*Box{},
+		snapshot:     s,
+		findings:     checked,
+		filter:       f,
+		boxes:        map[string]*Box{},
+		edges:        map[[2]string]*Edge{},
+		standInBoxes: map[model.ObjectRef]*Box{},
 	}
 
 	for gateway := range s.GatewayAPI.Gateways.Values() {
@@ -48,10 +48,10 @@ func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *
 		}
 	}
 
-	workloads := withCallers(recorded.workloads, checked.calls)
+	workloads := mergeCallerWorkloads(recorded.workloads, checked.calls)
 	for svc := range s.Services() {
 		// Skip the Service of a Gateway that was added above, because the Gateway's Box represents it.
-		if svc.GatewayUID == "" || g.aliases[serviceRef(svc.Name)] == nil {
+		if svc.GatewayUID == "" || g.standInBoxes[serviceRef(svc.Name)] == nil {
 			g.addService(svc, workloads)
 		}
 	}
@@ -85,7 +85,7 @@ func (g *graph) addTraffic(recorded traffic) {
 
 	for _, l := range recorded.links {
 		superseded := l.seenAt.Before(lastSeen[[2]model.ObjectRef{l.from, l.to}])
-		if g.missingTargetReason(l) != "" && (l.origin == "" || superseded) {
+		if g.missingTargetReason(l) != "" && (l.sampleSource == "" || superseded) {
 			continue
 		}
 
@@ -107,16 +107,16 @@ func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 			Reason:    h.worstReason(),
 			rank:      h.Rank,
 		}
-		g.boxes[id].matches = ref.Name != "" && g.filter.includesNamespace(ref.Namespace) &&
+		g.boxes[id].passesFilter = ref.Name != "" && g.filter.includesNamespace(ref.Namespace) &&
 			anyContains(g.filter.text, ref.ObjectName.String())
 	}
 	return g.boxes[id]
 }
 
-// extendMatch lets a Box pass the filter if matches returns true. The lists search more than an object's name, and this
+// extendFilterMatch lets a Box pass the filter if matches returns true. The lists search more than an object's name, and this
 // makes the map find the same objects.
-func (g *graph) extendMatch(b *Box, matches func() bool) {
-	b.matches = b.matches || (g.filter.includesNamespace(b.Namespace) && matches())
+func (g *graph) extendFilterMatch(b *Box, matches func() bool) {
+	b.passesFilter = b.passesFilter || (g.filter.includesNamespace(b.Namespace) && matches())
 }
 
 // addEdge merges e, which covers one port or path, into the Edge between two boxes. The worst outcome wins.
@@ -139,7 +139,7 @@ func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 
 	merged.Observed = merged.Observed || e.Observed
 	merged.Connections += e.Connections
-	if label != "" && len(merged.Labels) < maxLabels && !slices.Contains(merged.Labels, label) {
+	if label != "" && len(merged.Labels) < maxEdgeLabels && !slices.Contains(merged.Labels, label) {
 		merged.Labels = append(merged.Labels, label)
 	}
 }
@@ -174,14 +174,14 @@ func (g *graph) edgeToPort(s *model.Service, index int, external bool) Edge {
 func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRef) {
 	b := g.ensureBox(serviceRef(s.Name), g.findings.serviceHealth(s))
 	b.service = s
-	g.extendMatch(b, func() bool { return serviceMatches(s, g.filter.text) })
+	g.extendFilterMatch(b, func() bool { return serviceMatches(s, g.filter.text) })
 
 	for backend := range s.AllBackends() {
 		if w, known := workloads[backend.Pod]; known {
 			b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name)
 			// A workload behind several Services is drawn as the Service of the same name, or else as the first one.
-			if g.aliases[w] == nil || w.ObjectName == s.Name {
-				g.aliases[w] = b
+			if g.standInBoxes[w] == nil || w.ObjectName == s.Name {
+				g.standInBoxes[w] = b
 			}
 		}
 	}
@@ -234,7 +234,7 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	clickQuery Query) Outcome {
 	s := g.snapshot.Service(name)
 	e := Edge{Outcome: Passes}
-	to := g.resolveBox(serviceRef(name))
+	to := g.boxRepresenting(serviceRef(name))
 	if s != nil && port != nil {
 		e = g.edgeToPort(s, slices.Index(s.Ports, *port), viaClusterIP)
 	}
@@ -258,9 +258,9 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	return e.Outcome
 }
 
-// connectParent adds the Edge that leads into b. The Edge takes b's outcome only if that is worse than the outcome of
+// addIncomingEdge adds the Edge that leads into b. The Edge takes b's outcome only if that is worse than the outcome of
 // b's backends, which have their own edges.
-func (g *graph) connectParent(from, b *Box, backends Outcome, clickQuery Query) {
+func (g *graph) addIncomingEdge(from, b *Box, backends Outcome, clickQuery Query) {
 	e := Edge{Outcome: Passes, Query: clickQuery}
 	if b.Outcome.compare(backends) < 0 {
 		e.Outcome = b.Outcome
@@ -275,16 +275,16 @@ func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 	if i.Canary == nil {
 		return nil
 	}
-	if g.routes == nil {
-		g.routes = route.New(g.snapshot.ForNode(new(model.Node)))
+	if g.routePlan == nil {
+		g.routePlan = route.New(g.snapshot.ForNode(new(model.Node)))
 	}
-	return g.routes.CanaryPaths(i)
+	return g.routePlan.CanaryPaths(i)
 }
 
 // addIngress adds the Box of an Ingress, with edges from outside and to its backends. A click explains the worst path.
 func (g *graph) addIngress(i *model.Ingress) {
 	b := g.ensureBox(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.findings.ingresses[i.Name])
-	g.extendMatch(b, func() bool {
+	g.extendFilterMatch(b, func() bool {
 		_, found := searchIngress(i, g.filter.text)
 		return found
 	})
@@ -311,12 +311,12 @@ func (g *graph) addIngress(i *model.Ingress) {
 		}
 	})
 
-	g.connectParent(g.outsideBox(), b, worst, b.Query)
+	g.addIncomingEdge(g.outsideBox(), b, worst, b.Query)
 }
 
 func (g *graph) addGateway(gateway *model.Gateway) {
-	b := g.ensureBox(gateway.Ref, g.findings.gateways[gateway.Ref])
-	g.extendMatch(b, func() bool {
+	b := g.ensureBox(gateway.Ref, g.findings.otherKinds[gateway.Ref])
+	g.extendFilterMatch(b, func() bool {
 		_, found := searchGateway(g.snapshot, gateway, g.filter.text)
 		return found
 	})
@@ -326,18 +326,18 @@ func (g *graph) addGateway(gateway *model.Gateway) {
 		b.Query.To += ":" + listeners[0].Ref.Name
 	}
 
-	g.aliases[serviceRef(model.GatewayService(gateway.Ref.ObjectName))] = b
+	g.standInBoxes[serviceRef(model.GatewayService(gateway.Ref.ObjectName))] = b
 	if gateway.IsInternal() {
 		b.Query.From = "" // any pod
 		return
 	}
-	g.connectParent(g.outsideBox(), b, Passes, b.Query)
+	g.addIncomingEdge(g.outsideBox(), b, Passes, b.Query)
 }
 
 // addRoute adds the Box of a route, with edges from its Gateways and to its backends. A click explains the worst rule.
 func (g *graph) addRoute(r *model.Route) {
-	b := g.ensureBox(r.Ref, g.findings.gateways[r.Ref])
-	g.extendMatch(b, func() bool {
+	b := g.ensureBox(r.Ref, g.findings.otherKinds[r.Ref])
+	g.extendFilterMatch(b, func() bool {
 		_, found := searchRoute(g.snapshot, r, g.filter.text)
 		return found
 	})
@@ -367,14 +367,14 @@ func (g *graph) addRoute(r *model.Route) {
 	for _, p := range r.Parents {
 		parent := model.ObjectRef{Kind: model.KindGateway, ObjectName: p.Gateway}
 		if gateway := g.boxes[parent.String()]; gateway != nil {
-			g.connectParent(gateway, b, worst, b.Query)
+			g.addIncomingEdge(gateway, b, worst, b.Query)
 		}
 	}
 }
 
 // addLink adds an Edge for connections that the nodes have observed.
 func (g *graph) addLink(l link, deniedRecently bool) {
-	e := Edge{Outcome: Passes, Query: Query{To: l.addr.String(), Protocol: l.protocol}}
+	e := Edge{Outcome: Passes, Query: Query{To: l.sampleDest.String(), Protocol: l.protocol}}
 	label := fmt.Sprintf("%d/%s", l.port, l.protocol)
 	if l.protocol == "icmp" { // explain knows only connections to ports
 		return
@@ -383,15 +383,15 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 	// Start with what the check has found about the Service's port.
 	if l.to.Kind == "Service" {
 		if s, i := g.findServicePort(l); i >= 0 {
-			e = g.edgeToPort(s, i, l.external)
+			e = g.edgeToPort(s, i, l.isExternal)
 			label = portText(s.Ports[i])
 		} else if why := g.missingTargetReason(l); why != "" {
 			e.Outcome = Fails
 			e.Reason = why
 			e.Query.To = fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
-		if l.external || l.from.Namespace == "" { // only pods resolve the names of Services
-			e.Query.To = l.addr.String()
+		if l.isExternal || l.from.Namespace == "" { // only pods resolve the names of Services
+			e.Query.To = l.sampleDest.String()
 		}
 	}
 
@@ -408,11 +408,11 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 	}
 
 	e.Observed = true
-	e.Connections = l.count
-	e.Query.From = l.origin
+	e.Connections = l.connectionCount
+	e.Query.From = l.sampleSource
 	e.Query.Namespace = cmp.Or(l.from.Namespace, e.Query.Namespace)
 
-	to := g.resolveBox(l.to)
+	to := g.boxRepresenting(l.to)
 	if l.to.Kind == "Service" && g.snapshot.Service(l.to.ObjectName) == nil {
 		to.Detail = "not found"
 		to.Outcome = Fails
@@ -448,7 +448,7 @@ func (g *graph) missingTargetReason(l link) string {
 
 // connectClient adds an Edge that starts at a workload.
 func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e Edge) {
-	from := g.resolveBox(client)
+	from := g.boxRepresenting(client)
 	if from == to && e.Outcome != Passes { // a failing connection to a workload's own Service needs two boxes
 		from = g.ensureBox(client, Health{})
 	}
@@ -457,9 +457,9 @@ func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e E
 	}
 }
 
-// resolveBox returns the Box that represents an object. That is another object's Box if the object has an alias.
-func (g *graph) resolveBox(ref model.ObjectRef) *Box {
-	if b := g.aliases[ref]; b != nil {
+// boxRepresenting returns the Box that represents an object. That is another object's Box if the object has an alias.
+func (g *graph) boxRepresenting(ref model.ObjectRef) *Box {
+	if b := g.standInBoxes[ref]; b != nil {
 		return b
 	}
 	return g.ensureBox(ref, Health{})
@@ -468,15 +468,15 @@ func (g *graph) resolveBox(ref model.ObjectRef) *Box {
 // outcome says how the link's connections have fared. The reason is empty if they pass.
 func (l link) outcome(deniedRecently bool) (o Outcome, reason string) {
 	switch {
-	case l.nowAllowed: // the denials are from before the policies were fixed
+	case l.isAllowedNow: // the denials are from before the policies were fixed
 	case l.deniedPackets > 0 && deniedRecently:
 		return Fails, "a NetworkPolicy denies it"
 	case l.deniedPackets > 0:
 		return Doubtful, "a NetworkPolicy has denied it earlier"
-	case l.unanswered > 0 && l.unanswered == l.count:
-		return Fails, plural.Count(l.count, "connection") + " got no answer"
-	case l.unanswered > 0:
-		return Doubtful, fmt.Sprintf("%d of %d connections got no answer", l.unanswered, l.count)
+	case l.unansweredCount > 0 && l.unansweredCount == l.connectionCount:
+		return Fails, plural.Count(l.connectionCount, "connection") + " got no answer"
+	case l.unansweredCount > 0:
+		return Doubtful, fmt.Sprintf("%d of %d connections got no answer", l.unansweredCount, l.connectionCount)
 	}
 	return Passes, ""
 }

@@ -26,8 +26,8 @@ type Cause struct {
 	Advice string `json:"advice,omitempty"` // the check's first suggestion
 	Broken bool   `json:"broken,omitempty"`
 
-	code  model.Code
-	field string
+	code      model.Code
+	fieldPath string
 }
 
 // compare orders objects by their worst finding. Objects without findings come last.
@@ -67,7 +67,7 @@ func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health
 
 		// Drop a finding about another port, unless the whole Service has no ready backend.
 		var index int
-		_, err := fmt.Sscanf(f.field, "spec.ports[%d]", &index)
+		_, err := fmt.Sscanf(f.fieldPath, "spec.ports[%d]", &index)
 		return err == nil && index != portIndex && svc.HasReadyBackend()
 	})
 }
@@ -90,7 +90,7 @@ func (h Health) withoutFindings(drop func(Cause) bool) Health {
 // findings is the result of a check, by object.
 type findings struct {
 	services, ingresses map[model.ObjectName]Health
-	gateways            map[model.ObjectRef]Health // Gateways, routes and all other kinds
+	otherKinds          map[model.ObjectRef]Health // Gateways, routes and all other kinds
 	notChecked          []string
 	calls               []*check.Call
 	findingsByCall      map[*check.Call]check.Entry // only calls that have a finding
@@ -115,7 +115,7 @@ func (s *server) runCheck(ctx context.Context) (findings, error) {
 	result := findings{
 		services:       map[model.ObjectName]Health{},
 		ingresses:      map[model.ObjectName]Health{},
-		gateways:       map[model.ObjectRef]Health{},
+		otherKinds:     map[model.ObjectRef]Health{},
 		notChecked:     unchecked[:min(len(unchecked), maxFindings)],
 		calls:          report.Calls,
 		findingsByCall: map[*check.Call]check.Entry{},
@@ -131,7 +131,7 @@ func (s *server) runCheck(ctx context.Context) (findings, error) {
 		case f.Kind == "Ingress":
 			result.ingresses[ref.ObjectName] = result.ingresses[ref.ObjectName].withFinding(f, i+1)
 		default:
-			result.gateways[ref] = result.gateways[ref].withFinding(f, i+1)
+			result.otherKinds[ref] = result.otherKinds[ref].withFinding(f, i+1)
 		}
 	}
 	return result, nil
@@ -144,11 +144,11 @@ func (h Health) withFinding(f check.Entry, rank int) Health {
 	h.Broken = h.Broken || broken
 	if len(h.Findings) < maxFindings {
 		h.Findings = append(h.Findings, Cause{
-			Reason: f.Reason,
-			Advice: cmp.Or(f.Advice...),
-			Broken: broken,
-			code:   f.Code,
-			field:  f.Field,
+			Reason:    f.Reason,
+			Advice:    cmp.Or(f.Advice...),
+			Broken:    broken,
+			code:      f.Code,
+			fieldPath: f.Field,
 		})
 	}
 	return h

@@ -49,9 +49,9 @@ type Box struct {
 	Reason    string  `json:"reason,omitempty"`  // for an Outcome other than Passes
 	Query     Query   `json:"question,omitzero"` // if zero, the query of its worst edge applies
 
-	rank    int  // as in Health
-	matches bool // the box passes the filter
-	service *model.Service
+	rank         int  // as in Health
+	passesFilter bool // the box passes the filter
+	service      *model.Service
 }
 
 // Edge summarizes all connections from one Box to another.
@@ -86,8 +86,8 @@ func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) 
 	recorded := traffic{}
 	if last := s.traffic.last.Load(); last != nil {
 		recorded = last.value
-		m.Problem = last.value.problem
-		if recorded.observed {
+		m.Problem = last.value.incompleteReason
+		if recorded.hasListedFlows {
 			m.Basis = MapFromFlows
 		}
 	} else if s.Flows != nil {
@@ -110,7 +110,7 @@ func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) 
 func (m *Map) selectFromGraph(g *graph) {
 	// Keep the edges with an end that passes the filter. Sort them worst first, and observed before declared.
 	edges := slices.DeleteFunc(slices.Collect(maps.Values(g.edges)),
-		func(e *Edge) bool { return !g.boxes[e.From].matches && !g.boxes[e.To].matches })
+		func(e *Edge) bool { return !g.boxes[e.From].passesFilter && !g.boxes[e.To].passesFilter })
 	slices.SortFunc(edges, func(a, b *Edge) int {
 		return cmp.Or(a.Outcome.compare(b.Outcome), model.CompareBool(b.Observed, a.Observed), compareEdges(a, b))
 	})
@@ -122,7 +122,7 @@ func (m *Map) selectFromGraph(g *graph) {
 
 	// Keep the boxes that pass the filter or are an end of such an edge, worst first.
 	boxes := slices.DeleteFunc(slices.Collect(maps.Values(g.boxes)),
-		func(b *Box) bool { return !b.matches && edgesByBox[b.ID] == nil })
+		func(b *Box) bool { return !b.passesFilter && edgesByBox[b.ID] == nil })
 	slices.SortFunc(boxes, func(a, b *Box) int {
 		return cmp.Or(a.Outcome.compare(b.Outcome), cmp.Compare(a.rank, b.rank), cmp.Compare(a.ID, b.ID))
 	})

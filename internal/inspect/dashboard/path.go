@@ -66,9 +66,9 @@ func (s Stop) onNode(node string) Stop {
 
 // pathBuilder collects the Steps of a connection. It decides nothing: every fact comes from the explanation.
 type pathBuilder struct {
-	snapshot *model.Snapshot
-	steps    []Step
-	nodes    []string // where the connection may be after the last Step; empty if it is on no node or if that is unknown
+	snapshot     *model.Snapshot
+	steps        []Step
+	currentNodes []string // where the connection may be after the last Step; empty if it is on no node or if that is unknown
 }
 
 // buildPath converts an explanation into the Steps that the page draws.
@@ -166,14 +166,14 @@ func (b *pathBuilder) addStep(role string, s Stop) {
 		if p.Hop {
 			p.Caption = "hop to " + s.node
 		}
-		b.nodes = []string{s.node}
+		b.currentNodes = []string{s.node}
 	}
 	b.steps = append(b.steps, Step{Role: role, Places: []Place{p}})
 }
 
 // needsHop reports whether the connection may have to leave its current node to reach the given node.
 func (b *pathBuilder) needsHop(node string) bool {
-	return slices.ContainsFunc(b.nodes, func(n string) bool { return n != node })
+	return slices.ContainsFunc(b.currentNodes, func(n string) bool { return n != node })
 }
 
 // addStepByNode adds a Step that groups the stops by node. Failures come first, so that the limits never hide them.
@@ -208,7 +208,7 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 
 	b.steps = append(b.steps, step)
 	// The next Step starts from the nodes on which the connection passes.
-	b.nodes = reached
+	b.currentNodes = reached
 }
 
 // newPlace groups the stops on one node. Its caption says whether the connection stays on the node or hops to it.
@@ -225,11 +225,11 @@ func (b *pathBuilder) newPlace(node string, stops []Stop) Place {
 	p.Hop = node != "" && p.Outcome != Excluded && b.needsHop(node)
 	switch {
 	case node == "": // the node is unknown, so there is no caption
-	case p.Outcome == Excluded || len(b.nodes) == 0:
+	case p.Outcome == Excluded || len(b.currentNodes) == 0:
 		p.Caption = "on " + node
 	case !p.Hop:
 		p.Caption = "stays on " + node
-	case slices.Contains(b.nodes, node):
+	case slices.Contains(b.currentNodes, node):
 		p.Caption = "stays on or hops to " + node
 	default:
 		p.Caption = "hop to " + node

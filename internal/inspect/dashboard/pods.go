@@ -38,7 +38,7 @@ func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 		if !p.Addr.IsValid() || p.IsTerminated() || !f.includesNamespace(p.Namespace) {
 			continue
 		}
-		if !anyContains(f.text, name, p.Addr.String(), p.Node) && !hasLabel(p, f.text) {
+		if !anyContains(f.text, name, p.Addr.String(), p.Node) && !anyLabelContains(p, f.text) {
 			continue
 		}
 
@@ -61,8 +61,8 @@ func listClientPods(s *model.Snapshot, pods []model.Pod, f filter) ClientPods {
 	return ClientPods{Pods: sorted[:min(len(sorted), MaxPods)], Matching: len(sorted)}
 }
 
-// hasLabel reports whether one of the pod's labels, written as "key=value", contains text.
-func hasLabel(p model.Pod, text string) bool {
+// anyLabelContains reports whether one of the pod's labels, written as "key=value", contains text.
+func anyLabelContains(p model.Pod, text string) bool {
 	for key, value := range p.Labels {
 		if anyContains(text, key+"="+value) {
 			return true

@@ -12,8 +12,8 @@ import (
 
 // readiness counts the endpoints of a Service. A pod counts once, whatever ports and addresses it has.
 type readiness struct {
-	ready, total     int
-	served, unserved []string // the ports with and without a ready endpoint
+	ready, total                              int
+	portsWithEndpoints, portsWithoutEndpoints []string // the ports with and without a ready endpoint
 }
 
 // serviceReadiness counts the pods of a Service, and finds the ports that have a ready endpoint. An endpoint without a
@@ -32,9 +32,9 @@ func serviceReadiness(s *model.Service) (r readiness) {
 	for _, p := range s.Ports {
 		backends := slices.Collect(s.ReachableBackends(p.Name, p.Protocol))
 		if slices.ContainsFunc(backends, func(b *model.Backend) bool { return b.Ready && b.Addr.Port() != 0 }) {
-			r.served = append(r.served, portText(p))
+			r.portsWithEndpoints = append(r.portsWithEndpoints, portText(p))
 		} else {
-			r.unserved = append(r.unserved, portText(p))
+			r.portsWithoutEndpoints = append(r.portsWithoutEndpoints, portText(p))
 		}
 	}
 	return r
@@ -43,7 +43,7 @@ func serviceReadiness(s *model.Service) (r readiness) {
 func portText(p model.Port) string { return fmt.Sprintf("%d/%s", p.Port, p.Protocol) }
 
 // allPortsReady reports whether every port has a ready endpoint.
-func (r readiness) allPortsReady() bool { return r.ready > 0 && len(r.unserved) == 0 }
+func (r readiness) allPortsReady() bool { return r.ready > 0 && len(r.portsWithoutEndpoints) == 0 }
 
 // String summarizes the readiness. If ready endpoints serve only some ports or none, it names the ports instead of
 // counting ready endpoints.
@@ -54,8 +54,8 @@ func (r readiness) String() string {
 		return ""
 	case r.ready == 0 || r.allPortsReady():
 		return count
-	case len(r.served) == 0:
-		return plural.Count(r.total, "endpoint") + ", but none for port " + strings.Join(r.unserved, ", ")
+	case len(r.portsWithEndpoints) == 0:
+		return plural.Count(r.total, "endpoint") + ", but none for port " + strings.Join(r.portsWithoutEndpoints, ", ")
 	}
-	return "endpoints only for port " + strings.Join(r.served, ", ")
+	return "endpoints only for port " + strings.Join(r.portsWithEndpoints, ", ")
 }

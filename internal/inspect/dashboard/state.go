@@ -167,7 +167,7 @@ func listNamespaces(snapshot *model.Snapshot, checked findings, only string) []N
 	for name, h := range checked.ingresses {
 		add(name.Namespace, 0, h)
 	}
-	for ref, h := range checked.gateways {
+	for ref, h := range checked.otherKinds {
 		add(ref.Namespace, 0, h)
 	}
 
@@ -246,7 +246,7 @@ func (s *server) addNodes(out *State, snapshot *model.Snapshot) {
 		}
 	}
 
-	if last := s.agents.last.Load(); last != nil && last.err != nil {
+	if last := s.agentStatus.last.Load(); last != nil && last.err != nil {
 		out.NotChecked = append(out.NotChecked, "the status of minato's pods: "+last.err.Error())
 	} else if last != nil {
 		byNode = last.value.Components

@@ -20,9 +20,9 @@ type throttledReader[T any] struct {
 	read   func(context.Context) (T, error)
 	maxAge time.Duration // an older result is read again even if the revision is unchanged
 
-	stale  atomic.Bool // set to treat the last result as older than maxAge
-	readMu sync.Mutex
-	last   atomic.Pointer[readResult[T]] // nil before the first read
+	isStale atomic.Bool // set to treat the last result as older than maxAge
+	readMu  sync.Mutex
+	last    atomic.Pointer[readResult[T]] // nil before the first read
 }
 
 // readResult is the outcome of one read by a throttledReader.
@@ -45,7 +45,7 @@ func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 			return
 		}
 
-		stale := r.stale.Swap(false)
+		stale := r.isStale.Swap(false)
 		upToDate := !stale && last.err == nil && last.revision == revision && age < r.maxAge
 		if upToDate {
 			return

@@ -25,8 +25,8 @@ const (
 	// MaxLinks limits how many pairs of client workload and destination port are remembered. Failing links may exceed it
 	// by a fifth.
 	MaxLinks = 5000
-	// maxPending limits the new connections, and the unanswered ones, that are kept until the next listing.
-	maxPending = 5000
+	// maxFlowsBetweenListings limits the new connections, and the unanswered ones, that are kept until the next listing.
+	maxFlowsBetweenListings = 5000
 
 	linkTTL      = 10 * time.Minute // how long a link is kept after its last connection
 	maxDenialAge = time.Minute      // nodes list a denial for longer, even if the policy has been fixed since
@@ -48,27 +48,27 @@ type linkKey struct {
 // link summarizes the connections from one workload to one port, as of the last listing that contained any.
 type link struct {
 	linkKey
-	origin        string         // source of a sample connection, preferably a failing one
-	addr          netip.AddrPort // destination of the sample connection
-	external      bool           // addr is not a ClusterIP
-	count         int
-	unanswered    int
-	deniedPackets uint64
-	deniedAt      time.Time // when deniedPackets last increased
-	recheckedAt   time.Time // when recheckDenials last evaluated the policies
-	nowAllowed    bool      // the policies allowed the connection at that recheck
-	seenAt        time.Time
+	sampleSource    string         // source of a sample connection, preferably a failing one
+	sampleDest      netip.AddrPort // destination of the sample connection
+	isExternal      bool           // addr is not a ClusterIP
+	connectionCount int
+	unansweredCount int
+	deniedPackets   uint64
+	deniedAt        time.Time // when deniedPackets last increased
+	recheckedAt     time.Time // when recheckDenials last evaluated the policies
+	isAllowedNow    bool      // the policies allowed the connection at that recheck
+	seenAt          time.Time
 }
 
-func (l *link) isFailing() bool { return l.deniedPackets > 0 || l.unanswered > 0 }
+func (l *link) isFailing() bool { return l.deniedPackets > 0 || l.unansweredCount > 0 }
 
 // traffic holds the recorded connections between workloads.
 type traffic struct {
-	listedAt  time.Time
-	observed  bool // the nodes have reported their connections at least once
-	links     []link
-	workloads map[string]model.ObjectRef // by "namespace/name" of the pod
-	problem   string                     // why connections may be missing
+	listedAt         time.Time
+	hasListedFlows   bool // the nodes have reported their connections at least once
+	links            []link
+	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
+	incompleteReason string                     // why connections may be missing
 }
 
 // handshakeKey identifies a TCP connection whose SYN has not been answered yet.
@@ -77,13 +77,13 @@ type handshakeKey struct{ client, frontend netip.AddrPort }
 // recorder condenses connections into links. Its memory does not grow with the number of connections.
 type recorder struct {
 	Config
-	onAllowed func() // called when a denied link turns out to be allowed now; may be nil
+	onDenialResolved func() // called when a denied link turns out to be allowed now; may be nil
 
 	// Only readTraffic uses these fields, and throttledReader never runs it concurrently.
 	links             map[linkKey]*link
 	pendingHandshakes map[handshakeKey]bool
 	previousClients   map[netip.Addr]client
-	observed          bool
+	hasListedFlows    bool
 
 	watchMu      sync.Mutex // held by the one page that watches on behalf of all
 	mu           sync.Mutex // guards the fields below
@@ -98,13 +98,13 @@ type newFlowKey struct {
 	protocol string
 }
 
-// flowWriter decodes the output of `minato flows -o json`.
-type flowWriter struct {
+// flowDecoder decodes the output of `minato flows -o json`.
+type flowDecoder struct {
 	yield       func(flows.Flow)
 	partialLine []byte // buffered until its newline arrives
 }
 
-func (w *flowWriter) Write(p []byte) (int, error) {
+func (w *flowDecoder) Write(p []byte) (int, error) {
 	for line := range bytes.Lines(p) {
 		w.partialLine = append(w.partialLine, line...)
 		if line[len(line)-1] != '\n' {
@@ -133,7 +133,7 @@ func (r *recorder) watchNewFlows(ctx context.Context) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		switch {
-		case f.Event == printer.EventMissed || len(r.newFlows) == maxPending:
+		case f.Event == printer.EventMissed || len(r.newFlows) == maxFlowsBetweenListings:
 			r.missedEvents = true
 		case f.Event == "new" && f.Service != "":
 			if r.newFlows == nil {
@@ -143,7 +143,7 @@ func (r *recorder) watchNewFlows(ctx context.Context) {
 		}
 	}
 
-	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON, Watch: true}, &flowWriter{yield: record})
+	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON, Watch: true}, &flowDecoder{yield: record})
 	if err != nil && ctx.Err() == nil {
 		record(flows.Flow{Event: printer.EventMissed})
 	}
@@ -162,25 +162,25 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 
 	var podsErr error
 	counter := &linkCounter{
-		recorder:     r,
-		currentLinks: map[linkKey]*link{},
-		handshakes:   map[handshakeKey]bool{},
-		incomplete:   missed,
+		recorder:          r,
+		currentLinks:      map[linkKey]*link{},
+		openHandshakes:    map[handshakeKey]bool{},
+		missedConnections: missed,
 		clients: sync.OnceValue(func() *clientIndex { // lazy, so that pods are listed only if there are connections
 			var pods []model.Pod
 			pods, podsErr = r.Pods(ctx)
 			index := newClientIndex(r.Source.Current(), pods, r.previousClients)
 			if !r.isRemote() {
-				index.addProxies()
+				index.addProxySourceAddrs()
 			}
 			return index
 		}),
 	}
 
-	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowWriter{yield: counter.countFlow})
+	err := r.Flows(ctx, controlsocket.Query{Output: controlsocket.OutputJSON}, &flowDecoder{yield: counter.countFlow})
 	if errors.Is(err, errNoFlows) {
 		r.links = nil
-		r.observed = false
+		r.hasListedFlows = false
 		return traffic{}, nil
 	}
 
@@ -188,17 +188,17 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 		counter.countFlow(f)
 	}
 
-	r.observed = r.observed || err == nil || len(counter.currentLinks) > 0
-	r.pendingHandshakes = counter.handshakes
-	result := traffic{listedAt: time.Now(), observed: r.observed}
+	r.hasListedFlows = r.hasListedFlows || err == nil || len(counter.currentLinks) > 0
+	r.pendingHandshakes = counter.openHandshakes
+	result := traffic{listedAt: time.Now(), hasListedFlows: r.hasListedFlows}
 	r.mergeLinks(counter, result.listedAt)
 	if len(r.links) > 0 {
 		index := counter.clients()
 		result.workloads = index.workloads
-		r.previousClients = index.used
+		r.previousClients = index.lookedUpPods
 		// The pod of a link's sample connection may be gone. If so, use another pod of its workload.
 		for _, l := range r.links {
-			l.origin = index.liveOrigin(client{workload: l.from, origin: l.origin})
+			l.sampleSource = index.runningSource(client{workload: l.from, explainFrom: l.sampleSource})
 		}
 
 		r.recheckDenials(ctx, result.listedAt)
@@ -213,9 +213,9 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 	}
 
 	if err := cmp.Or(err, podsErr); err != nil {
-		result.problem = err.Error()
-	} else if counter.incomplete {
-		result.problem = "events were lost, or there are too many to record"
+		result.incompleteReason = err.Error()
+	} else if counter.missedConnections {
+		result.incompleteReason = "events were lost, or there are too many to record"
 	}
 	return result, nil
 }
@@ -229,7 +229,7 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 		if old := r.links[key]; old != nil && l.deniedPackets <= old.deniedPackets {
 			l.deniedAt = old.deniedAt
 			l.recheckedAt = old.recheckedAt
-			l.nowAllowed = old.nowAllowed && l.deniedPackets > 0
+			l.isAllowedNow = old.isAllowedNow && l.deniedPackets > 0
 		}
 	}
 
@@ -237,7 +237,7 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	for _, old := range newestFirst {
 		expired := now.Sub(old.seenAt) >= linkTTL
 		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
-			old.count = old.unanswered // none is open any more, but keep showing the unanswered ones as failures
+			old.connectionCount = old.unansweredCount // none is open any more, but keep showing the unanswered ones as failures
 			counter.currentLinks[old.linkKey] = old
 		}
 	}
@@ -251,19 +251,21 @@ func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
 
 	// Skip links that are not denied, were denied again in this listing, or have no pod left to explain them from.
 	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)),
-		func(l *link) bool { return l.deniedPackets == 0 || l.nowAllowed || l.deniedAt == now || l.origin == "" })
+		func(l *link) bool {
+			return l.deniedPackets == 0 || l.isAllowedNow || l.deniedAt == now || l.sampleSource == ""
+		})
 	slices.SortFunc(due, func(a, b *link) int { return a.recheckedAt.Compare(b.recheckedAt) })
 
 	for _, l := range due[:min(len(due), maxRechecks)] {
-		answer, err := r.Explain(ctx, explain.Query{To: l.addr.String(), From: l.origin, Protocol: l.protocol})
+		answer, err := r.Explain(ctx, explain.Query{To: l.sampleDest.String(), From: l.sampleSource, Protocol: l.protocol})
 		policies := cmp.Or(answer.NetworkPolicies, new(explain.PolicyReport))
 		notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 		delivered := err == nil && answer.Verdict == explain.Delivered
 
 		l.recheckedAt = now
-		l.nowAllowed = delivered && !slices.ContainsFunc(policies.Decisions, notAllowed)
-		if l.nowAllowed && r.onAllowed != nil {
-			r.onAllowed()
+		l.isAllowedNow = delivered && !slices.ContainsFunc(policies.Decisions, notAllowed)
+		if l.isAllowedNow && r.onDenialResolved != nil {
+			r.onDenialResolved()
 		}
 	}
 }
@@ -271,11 +273,11 @@ func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
 // linkCounter groups the connections of one listing into links.
 type linkCounter struct {
 	*recorder
-	clients        func() *clientIndex
-	currentLinks   map[linkKey]*link
-	handshakes     map[handshakeKey]bool
-	incomplete     bool
-	linksByBackend map[backendPort]linkKey // nil until the first denial
+	clients           func() *clientIndex
+	currentLinks      map[linkKey]*link
+	openHandshakes    map[handshakeKey]bool
+	missedConnections bool
+	linksByBackend    map[backendPort]linkKey // nil until the first denial
 }
 
 type backendPort struct {
@@ -286,7 +288,7 @@ type backendPort struct {
 // countFlow adds a connection to the counters of its link, and creates the link if there is room.
 func (c *linkCounter) countFlow(f flows.Flow) {
 	denied := f.State == flows.Denied
-	c.incomplete = c.incomplete || f.Event == printer.EventMissed
+	c.missedConnections = c.missedConnections || f.Event == printer.EventMissed
 	if (f.Service == "" && !denied) || f.State == flows.Ended {
 		return
 	}
@@ -301,8 +303,8 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		// A flow without an Event comes from a listing. Its handshake is unanswered if the previous listing had it too.
 		handshake := handshakeKey{f.Client, f.Frontend}
 		unanswered = c.pendingHandshakes[handshake]
-		if len(c.handshakes) < maxPending {
-			c.handshakes[handshake] = true
+		if len(c.openHandshakes) < maxFlowsBetweenListings {
+			c.openHandshakes[handshake] = true
 		}
 	}
 
@@ -314,7 +316,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		n := len(c.currentLinks)
 		full := (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 // failing links get a fifth more room
 		if full {
-			c.incomplete = true
+			c.missedConnections = true
 			return
 		}
 		l = &link{linkKey: key}
@@ -324,21 +326,21 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	// Prefer a failing connection as the sample. Among equals, take the smallest origin, so that the order of the
 	// listing does not matter.
 	firstFailure := fails && !l.isFailing()
-	sortsFirst := fails == l.isFailing() && from.origin < l.origin
-	if l.origin == "" || firstFailure || sortsFirst {
-		l.origin = from.origin
-		l.addr = addr
-		l.external = !denied && f.Kind != model.ClusterIP.String()
+	sortsFirst := fails == l.isFailing() && from.explainFrom < l.sampleSource
+	if l.sampleSource == "" || firstFailure || sortsFirst {
+		l.sampleSource = from.explainFrom
+		l.sampleDest = addr
+		l.isExternal = !denied && f.Kind != model.ClusterIP.String()
 	}
 
 	switch {
 	case denied:
 		l.deniedPackets += f.Packets
 	case unanswered:
-		l.count++
-		l.unanswered++
+		l.connectionCount++
+		l.unansweredCount++
 	case f.Event == "": // a connection from the watch only creates the link; it may be closed by now
-		l.count++
+		l.connectionCount++
 	}
 }
 

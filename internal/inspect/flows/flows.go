@@ -68,11 +68,11 @@ type Flow struct {
 // Index finds the Service of a connection. It belongs to one snapshot and caches backend selections, so it is not safe
 // for concurrent use.
 type Index struct {
-	nodeLocal map[model.ServiceName]bool
-	frontends map[frontendKey]frontend
-	pods      map[netip.Addr]string
-	backends  map[netip.Addr]*model.Backend // backends that are pods
-	choices   map[choiceKey]*backendChoice
+	nodeLocalServices map[model.ServiceName]bool
+	frontends         map[frontendKey]frontend
+	podNames          map[netip.Addr]string
+	backends          map[netip.Addr]*model.Backend // backends that are pods
+	backendChoices    map[backendChoiceKey]*backendChoice
 }
 
 type frontendKey struct {
@@ -85,8 +85,8 @@ type frontend struct {
 	model.Frontend
 }
 
-// choiceKey holds the inputs of a backend selection.
-type choiceKey struct {
+// backendChoiceKey holds the inputs of a backend selection.
+type backendChoiceKey struct {
 	service *model.Service
 	model.Frontend
 	node  string
@@ -106,11 +106,11 @@ type backendChoice struct {
 func NewIndex(s *model.Snapshot, only model.ServiceName, nodeLocal map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
 	x := &Index{
-		nodeLocal: nodeLocal,
-		frontends: map[frontendKey]frontend{},
-		pods:      pods,
-		backends:  map[netip.Addr]*model.Backend{},
-		choices:   map[choiceKey]*backendChoice{},
+		nodeLocalServices: nodeLocal,
+		frontends:         map[frontendKey]frontend{},
+		podNames:          pods,
+		backends:          map[netip.Addr]*model.Backend{},
+		backendChoices:    map[backendChoiceKey]*backendChoice{},
 	}
 
 	for svc := range s.Services() {
@@ -159,10 +159,10 @@ func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool)
 		TTLSeconds: entry.TTLSeconds,
 	}
 
-	flow.ClientPod = x.pods[entry.Client.Addr()]
+	flow.ClientPod = x.podNames[entry.Client.Addr()]
 	// If the replies come from the original destination, the connection was not translated and has no backend.
 	switch {
-	case entry.Backend == entry.To && x.nodeLocal[f.service.Name]:
+	case entry.Backend == entry.To && x.nodeLocalServices[f.service.Name]:
 		flow.Reason = n.Name + " itself answers"
 		return flow, true
 	case entry.Backend == entry.To:
@@ -202,11 +202,11 @@ func (f *Flow) SetEnding(e model.ScheduledClose, now time.Time) {
 
 // explainBackend says why the connection goes to its backend, or why a new connection no longer would.
 func (x *Index) explainBackend(f frontend, n *model.Node, scope model.Scope, entry ConntrackEntry) string {
-	key := choiceKey{f.service, f.Frontend, n.Name, scope}
-	c := x.choices[key]
+	key := backendChoiceKey{f.service, f.Frontend, n.Name, scope}
+	c := x.backendChoices[key]
 	if c == nil {
 		c = chooseBackends(f, n, scope)
-		x.choices[key] = c
+		x.backendChoices[key] = c
 	}
 
 	state := "still open, but"

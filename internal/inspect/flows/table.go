@@ -34,7 +34,7 @@ const maxBufferedRows = 256
 // watch, it prints each row at once, and a wider cell widens its column from there on. Only one goroutine may use it.
 type TableWriter struct {
 	w             io.Writer
-	watch         bool
+	isWatch       bool
 	widths        [numColumns]int
 	buffered      []row
 	headerPrinted bool
@@ -42,7 +42,7 @@ type TableWriter struct {
 
 // NewTableWriter returns a TableWriter that writes to w.
 func NewTableWriter(w io.Writer, watch bool) *TableWriter {
-	t := &TableWriter{w: w, watch: watch}
+	t := &TableWriter{w: w, isWatch: watch}
 	t.widenColumns(headerRow)
 	if watch {
 		t.widths = watchColumnWidths
@@ -94,7 +94,7 @@ func (t *TableWriter) widenColumns(r row) {
 // writeRow prints a row. The last column (LEFT) is a number, so it is aligned to the right.
 func (t *TableWriter) writeRow(r row) error {
 	var b strings.Builder
-	if t.watch {
+	if t.isWatch {
 		fmt.Fprintf(&b, "%-4s", r.event)
 	}
 	for i, c := range r.cells {

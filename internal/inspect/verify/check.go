@@ -18,21 +18,21 @@ type check struct {
 	pod    string // the pod that runs the probe; empty for a client outside the cluster
 	probe  probe.Probe
 	expectation
-	detail string // describes the latest outcome
+	outcomeDetail string // describes the latest outcome
 }
 
 // expectation describes the result that kube-proxy or CoreDNS would produce for a probe.
 type expectation struct {
 	answers            []string  // the exact set of answers expected
-	oneOf              bool      // expect exactly one of answers, rather than all
-	failures           []Outcome // if set, expect one of these failures instead of an answer
+	wantsSingleAnswer  bool      // expect exactly one of answers, rather than all
+	acceptedFailures   []Outcome // if set, expect one of these failures instead of an answer
 	source             sourceRule
 	inconclusiveReason string // if set, any result is acceptable, for this reason
 	// baseline is the same connection without a Service. If the baseline also fails, or its source is also changed by NAT,
 	// the Service proxy is not to blame.
 	baseline *check
-	// syntheticAddr is true for a made-up address, to which a node without a default route has no route.
-	syntheticAddr bool
+	// mayLackRoute is true for a made-up address, to which a node without a default route has no route.
+	mayLackRoute bool
 	// isDSR marks the direct server return probe. It is skipped rather than failed, because a healthy cluster need not
 	// support DSR.
 	isDSR bool
@@ -59,10 +59,10 @@ func (c *check) recordObservation(o probe.Observation, l *layout) {
 	c.Outcome = Answered
 	c.Source = ""
 	c.SourceAddress = ""
-	c.detail = ""
+	c.outcomeDetail = ""
 
 	correct := slices.Equal(o.Answers, c.answers)
-	if c.oneOf {
+	if c.wantsSingleAnswer {
 		correct = len(o.Answers) == 1 && slices.Contains(c.answers, o.Answers[0])
 	}
 
@@ -70,11 +70,11 @@ func (c *check) recordObservation(o probe.Observation, l *layout) {
 	case o.Failure != "":
 		c.Outcome = Outcome(o.Failure)
 		if c.Outcome == Errored {
-			c.detail = o.Error
+			c.outcomeDetail = o.Error
 		}
 	case !correct:
 		c.Outcome = WrongAnswer
-		c.detail = "got " + strings.Join(o.Answers, " and ")
+		c.outcomeDetail = "got " + strings.Join(o.Answers, " and ")
 	case o.Source.IsValid() && c.source == sourceRuleVariable:
 		c.SourceAddress = o.Source.String()
 	case o.Source.IsValid():
@@ -104,23 +104,23 @@ func (c *check) evaluate() (Verdict, string) {
 
 	switch {
 	case c.Outcome == Errored && c.inconclusiveReason == "":
-		return Failed, c.detail
+		return Failed, c.outcomeDetail
 	case c.inconclusiveReason != "":
 		return Inconclusive, c.inconclusiveReason
-	case slices.Contains(c.failures, c.Outcome):
+	case slices.Contains(c.acceptedFailures, c.Outcome):
 		return Passed, ""
-	case c.syntheticAddr && c.Outcome == Unreachable:
+	case c.mayLackRoute && c.Outcome == Unreachable:
 		return Inconclusive, "the node has no route to the address"
-	case len(c.failures) > 0:
-		return Failed, "expected: " + string(c.failures[0])
+	case len(c.acceptedFailures) > 0:
+		return Failed, "expected: " + string(c.acceptedFailures[0])
 	case lost && baselineBlocked && c.source == sourceRuleAny:
 		return Inconclusive, "the endpoint cannot be reached without a Service either; is there a firewall?"
 	case lost:
 		return Failed, "expected an answer"
-	case c.Outcome == WrongAnswer && c.oneOf:
-		return Failed, c.detail + "; expected always the same of " + strings.Join(c.answers, " and ")
+	case c.Outcome == WrongAnswer && c.wantsSingleAnswer:
+		return Failed, c.outcomeDetail + "; expected always the same of " + strings.Join(c.answers, " and ")
 	case c.Outcome == WrongAnswer:
-		return Failed, c.detail + "; expected " + strings.Join(c.answers, " and ")
+		return Failed, c.outcomeDetail + "; expected " + strings.Join(c.answers, " and ")
 	}
 	return c.evaluateSource()
 }
@@ -147,8 +147,8 @@ func (c *check) evaluateSource() (Verdict, string) {
 // these pass, the proxies are known to have programmed all Services and endpoints.
 func splitByPhase(checks []*check) (first, later []*check) {
 	for _, c := range checks {
-		needsAnswer := c.probe.Kind == probe.KindBackend && len(c.failures) == 0 && c.inconclusiveReason == ""
-		if c.Kind == kindNetwork || needsAnswer {
+		needsAnswer := c.probe.Kind == probe.KindBackend && len(c.acceptedFailures) == 0 && c.inconclusiveReason == ""
+		if c.Kind == kindBaseline || needsAnswer {
 			first = append(first, c)
 		} else {
 			later = append(later, c)
@@ -162,7 +162,7 @@ const probeTimeout = 2500 * time.Millisecond
 
 // runner repeats probes until they give the expected result.
 type runner struct {
-	observe       func(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error)
+	runProbes     func(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error)
 	layout        *layout
 	settleTimeout time.Duration
 	logf          func(format string, args ...any)
@@ -232,7 +232,7 @@ func (r *runner) runOnce(ctx context.Context, checks []*check) {
 				req.Probes = append(req.Probes, c.probe)
 			}
 
-			observations, err := r.observe(ctx, pod, req)
+			observations, err := r.runProbes(ctx, pod, req)
 			for i, c := range podChecks {
 				if err != nil {
 					c.recordObservation(probe.Observation{Failure: probe.Errored, Error: err.Error()}, r.layout)

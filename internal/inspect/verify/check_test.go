@@ -43,7 +43,7 @@ func TestVerdicts(t *testing.T) {
 	viaTunnel, viaRouter := answered(tunnelAddr, "backend-0"), answered(routerAddr, "backend-0")
 	two := expectation{answers: []string{"a", "b"}, source: sourceRuleVariable}
 	spread := expectation{answers: two.answers, source: sourceRulePreserved, isDSR: true}
-	sticky := expectation{answers: two.answers, oneOf: true, source: sourceRuleVariable}
+	sticky := expectation{answers: two.answers, wantsSingleAnswer: true, source: sourceRuleVariable}
 	for name, c := range map[string]struct {
 		expectation
 		seen    probe.Observation
@@ -86,7 +86,7 @@ func TestOnlyFailuresAreRepeatedAndNotForEver(t *testing.T) {
 		good := &check{pod: "good", expectation: expectAnswerFrom(oneSite, backendPod, sourceRuleAny)}
 		late := &check{pod: "late", expectation: good.expectation}
 		r := runner{layout: oneNode, settleTimeout: settle, logf: t.Logf,
-			observe: func(_ context.Context, pod string, _ probe.Request) ([]probe.Observation, error) {
+			runProbes: func(_ context.Context, pod string, _ probe.Request) ([]probe.Observation, error) {
 				if pod == "late" && late.Attempts < 2 {
 					return []probe.Observation{{Failure: probe.Refused}}, nil
 				}

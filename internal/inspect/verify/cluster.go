@@ -137,7 +137,7 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 	}
 
 	if len(agents) == 0 {
-		return imageWithoutAgents(ctx, api, given)
+		return findDNSImage(ctx, api, given)
 	}
 
 	pod := agents[0].Spec.Template.Spec
@@ -150,9 +150,9 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 	return image{name: pod.Containers[0].Image, namespace: agents[0].Namespace, secrets: pod.ImagePullSecrets}, nil
 }
 
-// imageWithoutAgents returns the given image or, if given is empty, the image of minato-dns. That Deployment is trusted
+// findDNSImage returns the given image or, if given is empty, the image of minato-dns. That Deployment is trusted
 // because only administrators can create it in kube-system.
-func imageWithoutAgents(ctx context.Context, api kubernetes.Interface, given string) (image, error) {
+func findDNSImage(ctx context.Context, api kubernetes.Interface, given string) (image, error) {
 	d, err := api.AppsV1().Deployments(metav1.NamespaceSystem).Get(ctx, "minato-dns", metav1.GetOptions{})
 	if err == nil {
 		if pod := d.Spec.Template.Spec; given == "" || given == pod.Containers[0].Image {
@@ -190,7 +190,7 @@ type proxySettings struct {
 	} `json:"nftables"`
 
 	MasqueradeAll bool `json:"-"`
-	found         bool
+	hasConfigMap  bool
 }
 
 // readProxySettings reads kube-proxy's ConfigMap, as created by EKS or kubeadm. If there is none, kubeadm's defaults
@@ -208,7 +208,7 @@ func readProxySettings(ctx context.Context, api kubernetes.Interface) proxySetti
 			continue
 		}
 
-		p.found = true
+		p.hasConfigMap = true
 		p.MasqueradeAll = p.IPTables.MasqueradeAll
 		if p.Mode == "nftables" {
 			p.MasqueradeAll = p.NFTables.MasqueradeAll
@@ -244,9 +244,9 @@ func (p *proxySettings) mergeAgentSettings(ctx context.Context, api kubernetes.I
 	}
 }
 
-// detectsPods reports whether the proxy can distinguish pod traffic of an IP family from external traffic.
-func (p proxySettings) detectsPods(f family) bool {
-	return !p.found || cmp.Or(p.DetectLocalMode, "ClusterCIDR") != "ClusterCIDR" ||
+// detectsPodTraffic reports whether the proxy can distinguish pod traffic of an IP family from external traffic.
+func (p proxySettings) detectsPodTraffic(f family) bool {
+	return !p.hasConfigMap || cmp.Or(p.DetectLocalMode, "ClusterCIDR") != "ClusterCIDR" ||
 		len(f.parsePrefixes(strings.Split(p.ClusterCIDR, ","))) > 0
 }
 

@@ -135,7 +135,7 @@ func TestSettingsOfKubeProxyAreRead(t *testing.T) {
 			"iptables: {masqueradeAll: true}\r\nnodePortAddresses: [192.168.60.0/24]\r\n"}}
 	})
 	p := readProxySettings(t.Context(), api)
-	if !p.MasqueradeAll || !p.detectsPods(ipv4) || p.detectsPods(ipv6) || p.servesNodePorts(nodeAddr) ||
+	if !p.MasqueradeAll || !p.detectsPodTraffic(ipv4) || p.detectsPodTraffic(ipv6) || p.servesNodePorts(nodeAddr) ||
 		!p.servesNodePorts(netip.MustParseAddr("192.168.60.11")) || !p.servesNodePorts(netip.MustParseAddr("fd00::11")) {
 		t.Errorf("got %+v", p)
 	}

@@ -17,7 +17,7 @@ func (s *Session) ProbeDNS(ctx context.Context, server netip.Addr) (Report, erro
 	dnsLayout.nameserver = netip.AddrPortFrom(server, 53).String()
 	checks := slices.DeleteFunc(planInside(&dnsLayout), func(c *check) bool { return c.Address != dnsLayout.nameserver })
 
-	run := runner{observe: s.runProbes, layout: &dnsLayout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
+	run := runner{runProbes: s.runProbes, layout: &dnsLayout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
 	run.runUntilSettled(ctx, checks)
 
 	r := Report{Nodes: dnsLayout.nodeNames()}

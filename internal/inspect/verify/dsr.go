@@ -27,7 +27,7 @@ func (s *Session) createDSRService(ctx context.Context) error {
 		return nil
 	}
 
-	svc := newService(dsrService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedLabel: "true"})
+	svc := newService(dsrService, corev1.ServiceTypeLoadBalancer, 80, map[string]string{sharedEndpointLabel: "true"})
 	svc.Annotations = map[string]string{model.DSRAnnotation: "true"}
 	svc.Spec.Ports = svc.Spec.Ports[:1]
 	svc.Spec.LoadBalancerClass = local.Spec.LoadBalancerClass
@@ -53,13 +53,13 @@ func (p *planner) addDSRCheck() {
 	}
 
 	e := expectation{
-		answers:  p.sharedPods(),
+		answers:  p.sharedPodNames(),
 		source:   sourceRulePreserved,
 		isDSR:    true,
-		baseline: p.findCheck(kindNetwork, "node "+p.balancerNode().name),
+		baseline: p.findCheck(kindBaseline, "node "+p.balancerEndpointNode().name),
 	}
 	c := p.addCheck(kindLoadBalancer, "real load balancer, direct server return", tcp, p.loadBalancerTarget(dsrService), e)
-	c.probe.Count = manyConnections
+	c.probe.Count = balancingConnections
 }
 
 // dsrFailureReason explains why the direct server return probe did not pass.

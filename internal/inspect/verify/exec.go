@@ -16,7 +16,7 @@ const execTimeout = 30 * time.Second
 
 // runProbes runs probes in the named pod, or from outside the cluster if pod is empty.
 func (s *Session) runProbes(ctx context.Context, pod string, q probe.Request) ([]probe.Observation, error) {
-	s.restoreAddresses(ctx)
+	s.restoreFakeAddresses(ctx)
 	if pod != "" {
 		r, err := s.execProbeClient(ctx, pod, q)
 		return r.Observations, err

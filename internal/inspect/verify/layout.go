@@ -17,7 +17,7 @@ type layout struct {
 	proxy              proxySettings
 	nodes              []*testNode
 	services           map[string]*corev1.Service
-	missingReasons     map[string]string // by name, why a pod or Service was not created or was downgraded
+	skipReasons        map[string]string // by name, why a pod or Service was not created or was downgraded
 	balancersRequired  bool              // a load balancer without an address is a failure
 	ingressClass       string
 	ingressAddresses   []string
@@ -43,21 +43,21 @@ const (
 
 // The Services created for each node.
 const (
-	clusterService  = "cluster"  // both traffic policies are Cluster
-	localService    = "local"    // externalTrafficPolicy Local
-	internalService = "internal" // internalTrafficPolicy Local
-	externalService = "external" // with externalIPs
-	selfService     = "self"     // selects the client pod
-	hostService     = "hosted"   // selects the hostNetwork pod
+	clusterPolicyService = "cluster"  // both traffic policies are Cluster
+	externalLocalService = "local"    // externalTrafficPolicy Local
+	internalLocalService = "internal" // internalTrafficPolicy Local
+	externalIPService    = "external" // with externalIPs
+	hairpinService       = "self"     // selects the client pod
+	hostNetworkService   = "hosted"   // selects the hostNetwork pod
 )
 
 // The objects that all nodes share.
 const (
-	spreadService        = "spread"
+	twoEndpointService   = "spread"
 	affinityService      = "affinity"
-	emptyService         = "empty"
+	noEndpointsService   = "empty"
 	headlessService      = "headless"
-	aliasService         = "alias"
+	externalNameService  = "alias"
 	balancerService      = "balancer"
 	localBalancerService = "balancer-local"
 	dsrService           = "balancer-direct"
@@ -77,9 +77,9 @@ func (l *layout) nodeNames() (names []string) {
 	return names
 }
 
-// selfAndNext returns node and the next node in the ring, or only node if there is no other. A client on node probes
+// nodeAndNeighbor returns node and the next node in the ring, or only node if there is no other. A client on node probes
 // the endpoints on these nodes.
-func (l *layout) selfAndNext(node *testNode) []*testNode {
+func (l *layout) nodeAndNeighbor(node *testNode) []*testNode {
 	return slices.Compact([]*testNode{node, l.nodes[(node.index+1)%len(l.nodes)]})
 }
 
@@ -95,7 +95,7 @@ func (l *layout) sharedEndpoints() map[string][]netip.Addr {
 
 // ipFamilies returns the IP families that the cluster assigns to a Service.
 func (l *layout) ipFamilies() (families []family) {
-	for _, a := range parseAddrs(l.services[spreadService].Spec.ClusterIPs) {
+	for _, a := range parseAddrs(l.services[twoEndpointService].Spec.ClusterIPs) {
 		families = append(families, familyOf(a))
 	}
 	return families

@@ -34,15 +34,15 @@ const (
 
 // namespace is the temporary namespace that holds all objects of a run.
 type namespace struct {
-	api       kubernetes.Interface
-	name      string
-	logf      func(format string, args ...any)
-	stop      context.CancelFunc // stops the background goroutines; nil if there is nothing to delete
-	abandoned chan []string      // receives the result of deleteAbandoned
+	api                 kubernetes.Interface
+	name                string
+	logf                func(format string, args ...any)
+	stop                context.CancelFunc // stops the background goroutines; nil if there is nothing to delete
+	abandonedNamespaces chan []string      // receives the result of deleteAbandoned
 }
 
 func newNamespace(api kubernetes.Interface, logf func(string, ...any)) *namespace {
-	return &namespace{api: api, name: resourceName + "-" + rand.String(5), logf: logf, abandoned: make(chan []string, 1)}
+	return &namespace{api: api, name: resourceName + "-" + rand.String(5), logf: logf, abandonedNamespaces: make(chan []string, 1)}
 }
 
 // create creates the namespace and its Lease. In the background, it renews the Lease and cleans up after killed runs.
@@ -65,7 +65,7 @@ func (n *namespace) create(ctx context.Context) error {
 	}
 
 	background, n.stop = context.WithCancel(background)
-	go func() { n.abandoned <- n.deleteAbandoned(background) }()
+	go func() { n.abandonedNamespaces <- n.deleteAbandoned(background) }()
 
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: resourceName}}
 	if _, err := n.api.CoordinationV1().Leases(n.name).Create(ctx, lease, metav1.CreateOptions{}); err != nil {
@@ -164,7 +164,7 @@ func (n *namespace) deleteAndWait(ctx context.Context) error {
 		return fmt.Errorf("delete the namespace %s: %w; the next run deletes it", n.name, err)
 	}
 
-	abandoned := <-n.abandoned
+	abandoned := <-n.abandonedNamespaces
 	for _, name := range abandoned {
 		n.logf("deleting the namespace %s, which an earlier run has left", name)
 	}

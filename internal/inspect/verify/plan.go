@@ -17,29 +17,29 @@ import (
 
 // The kinds of probes, which are the rows of the table.
 const (
-	kindNetwork      = "without a Service"
+	kindBaseline     = "without a Service"
 	kindClusterIP    = "ClusterIP"
 	kindNodePort     = "NodePort"
 	kindLoadBalancer = "LoadBalancer"
 	kindExternalIP   = "externalIPs"
-	kindHealth       = "health check"
+	kindHealthCheck  = "health check"
 	kindDNS          = "DNS"
 	kindIngress      = "Ingress"
 )
 
 const (
 	tcp, udp = "tcp", "udp"
-	// manyConnections is how many connections a probe opens to reach both of two backends. With a fair choice, it misses
+	// balancingConnections is how many connections a probe opens to reach both of two backends. With a fair choice, it misses
 	// one of them only once in 2^31 runs.
-	manyConnections   = 32
-	maxSecondaryAddrs = 8 // per node, how many non-primary addresses get a NodePort probe
+	balancingConnections = 32
+	maxSecondaryAddrs    = 8 // per node, how many non-primary addresses get a NodePort probe
 )
 
 // expectDropped is the expectation for traffic policy Local without a local endpoint. IPVS refuses such connections
 // instead of dropping them.
-func expectDropped() expectation { return expectation{failures: []Outcome{TimedOut, Refused}} }
+func expectDropped() expectation { return expectation{acceptedFailures: []Outcome{TimedOut, Refused}} }
 
-func expectRejected() expectation { return expectation{failures: []Outcome{Refused}} }
+func expectRejected() expectation { return expectation{acceptedFailures: []Outcome{Refused}} }
 
 // expectAnswerFrom expects an answer from the pod of the given kind on node.
 func expectAnswerFrom(node *testNode, pod string, source sourceRule) expectation {
@@ -49,10 +49,10 @@ func expectAnswerFrom(node *testNode, pod string, source sourceRule) expectation
 // planner plans the probes of one client in one IP family.
 type planner struct {
 	*layout
-	family family
-	from   string
-	pod    string // the client pod; empty for a client outside the cluster
-	checks []*check
+	family     family
+	clientName string
+	pod        string // the client pod; empty for a client outside the cluster
+	checks     []*check
 }
 
 // target is the address to probe, or the reason why the probe must be skipped.
@@ -69,9 +69,9 @@ func (p *planner) addCheck(kind, to, network string, t target, e expectation) *c
 		to += ", UDP"
 	}
 
-	c := &check{Result: Result{From: p.from, To: to + ", " + string(p.family), Kind: kind}, pod: p.pod, expectation: e}
+	c := &check{Result: Result{From: p.clientName, To: to + ", " + string(p.family), Kind: kind}, pod: p.pod, expectation: e}
 	for _, pod := range e.answers {
-		t.skipReason = cmp.Or(p.missingReasons[pod], t.skipReason)
+		t.skipReason = cmp.Or(p.skipReasons[pod], t.skipReason)
 	}
 
 	if t.skipReason != "" {
@@ -101,20 +101,20 @@ func (p *planner) serviceTarget(name string, find func(*corev1.Service) target) 
 	if svc := p.services[name]; svc != nil {
 		return find(svc)
 	}
-	return target{skipReason: p.missingReasons[name]}
+	return target{skipReason: p.skipReasons[name]}
 }
 
-func (p *planner) clusterIP(name string) target {
+func (p *planner) clusterIPTarget(name string) target {
 	return p.serviceTarget(name, func(svc *corev1.Service) target {
 		return p.addrTarget(parseAddrs(svc.Spec.ClusterIPs), svc.Spec.Ports[0].Port, "the Service")
 	})
 }
 
-func (p *planner) nodePort(name, network string, addrs []netip.Addr) target {
+func (p *planner) nodePortTarget(name, network string, addrs []netip.Addr) target {
 	return p.serviceTarget(name, func(svc *corev1.Service) target {
 		i := slices.IndexFunc(svc.Spec.Ports, func(port corev1.ServicePort) bool { return port.Name == network })
 		if svc.Spec.Ports[i].NodePort == 0 {
-			return target{skipReason: p.missingReasons[name]}
+			return target{skipReason: p.skipReasons[name]}
 		}
 		return p.addrTarget(addrs, svc.Spec.Ports[i].NodePort, "the node")
 	})
@@ -122,7 +122,7 @@ func (p *planner) nodePort(name, network string, addrs []netip.Addr) target {
 
 func (p *planner) loadBalancerTarget(name string) target {
 	return p.serviceTarget(name, func(svc *corev1.Service) target {
-		if why := p.missingReasons[name]; why != "" {
+		if why := p.skipReasons[name]; why != "" {
 			return target{skipReason: why}
 		}
 		var hosts []string
@@ -151,7 +151,7 @@ func (p *planner) requireHostEndpoint(node *testNode, t target) target {
 func (p *planner) addHostBaseline(node *testNode, addrs []netip.Addr) *check {
 	e := expectAnswerFrom(node, hostPod, sourceRuleAny)
 	e.inconclusiveReason = "a firewall may close the port"
-	return p.addCheck(kindNetwork, "node "+node.name, tcp, p.addrTarget(addrs, p.hostPort(), "the node"), e)
+	return p.addCheck(kindBaseline, "node "+node.name, tcp, p.addrTarget(addrs, p.hostPort(), "the node"), e)
 }
 
 // addNodePortChecks adds the NodePort probes that are the same for all clients. They connect to addrs on node, and the
@@ -161,61 +161,61 @@ func (p *planner) addNodePortChecks(
 ) {
 	for _, network := range []string{tcp, udp} {
 		description := fmt.Sprintf("NodePort at %s, endpoint on %s", node.name, endpointNode.name)
-		t := p.nodePort(endpointNode.objectName(clusterService), network, addrs)
+		t := p.nodePortTarget(endpointNode.objectName(clusterPolicyService), network, addrs)
 		p.addCheck(kindNodePort, description, network, t, expectAnswerFrom(endpointNode, backendPod, source))
 	}
 
 	e := expectAnswerFrom(endpointNode, hostPod, sourceRuleAny)
 	e.baseline = baseline
 	description := fmt.Sprintf("NodePort at %s, hostNetwork endpoint on %s", node.name, endpointNode.name)
-	t := p.nodePort(endpointNode.objectName(hostService), tcp, addrs)
+	t := p.nodePortTarget(endpointNode.objectName(hostNetworkService), tcp, addrs)
 	p.addCheck(kindNodePort, description, tcp, p.requireHostEndpoint(endpointNode, t), e)
 }
 
 func (p *planner) addLocalNodePortCheck(node *testNode, addrs []netip.Addr, endpointNode *testNode, e expectation) {
 	e.answers = []string{endpointNode.objectName(backendPod)}
 	description := fmt.Sprintf("NodePort at %s, policy Local, endpoint on %s", node.name, endpointNode.name)
-	p.addCheck(kindNodePort, description, tcp, p.nodePort(endpointNode.objectName(localService), tcp, addrs), e)
+	p.addCheck(kindNodePort, description, tcp, p.nodePortTarget(endpointNode.objectName(externalLocalService), tcp, addrs), e)
 }
 
-func (p *planner) addEmptyNodePortCheck(node *testNode, addrs []netip.Addr) {
+func (p *planner) addNoEndpointsNodePortCheck(node *testNode, addrs []netip.Addr) {
 	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s, no endpoints", node.name), tcp,
-		p.nodePort(emptyService, tcp, addrs), expectRejected())
+		p.nodePortTarget(noEndpointsService, tcp, addrs), expectRejected())
 }
 
 // addSecondaryAddrCheck adds a NodePort probe on an address other than the node's primary one.
 func (p *planner) addSecondaryAddrCheck(node *testNode, a netip.Addr, inconclusiveReason string) {
-	neighbors := p.selfAndNext(node)
+	neighbors := p.nodeAndNeighbor(node)
 	endpointNode := neighbors[len(neighbors)-1]
 	e := expectAnswerFrom(endpointNode, backendPod, sourceRuleAny)
 	e.inconclusiveReason = inconclusiveReason
 	p.addCheck(kindNodePort, fmt.Sprintf("NodePort at %s (%s), endpoint on %s", node.name, a, endpointNode.name), tcp,
-		p.nodePort(endpointNode.objectName(clusterService), tcp, []netip.Addr{a}), e)
+		p.nodePortTarget(endpointNode.objectName(clusterPolicyService), tcp, []netip.Addr{a}), e)
 }
 
-const dependsOnAddresses = "depends on --nodeport-addresses"
+const reasonNodePortAddresses = "depends on --nodeport-addresses"
 
 // addHealthChecks adds probes of node's healthCheckNodePorts, which must return 200 only for a local endpoint.
 func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
-	for _, endpointNode := range p.selfAndNext(node) {
+	for _, endpointNode := range p.nodeAndNeighbor(node) {
 		status := http.StatusServiceUnavailable
 		if endpointNode == node {
 			status = http.StatusOK
 		}
 
-		t := p.serviceTarget(endpointNode.objectName(localService), func(svc *corev1.Service) target {
+		t := p.serviceTarget(endpointNode.objectName(externalLocalService), func(svc *corev1.Service) target {
 			if svc.Spec.HealthCheckNodePort == 0 {
-				return target{skipReason: p.missingReasons[svc.Name]}
+				return target{skipReason: p.skipReasons[svc.Name]}
 			}
 			return p.addrTarget(addrs, svc.Spec.HealthCheckNodePort, "the node")
 		})
 		e := expectation{answers: []string{probe.StatusAnswer(status)}}
 		if p.pod == "" { // unlike a NodePort, this port has to pass the node's own firewall
-			e.baseline = p.findCheck(kindNetwork, "node "+node.name)
+			e.baseline = p.findCheck(kindBaseline, "node "+node.name)
 		}
 
 		description := fmt.Sprintf("health check at %s, endpoint on %s", node.name, endpointNode.name)
-		c := p.addCheck(kindHealth, description, tcp, t, e)
+		c := p.addCheck(kindHealthCheck, description, tcp, t, e)
 		c.probe.Kind = probe.KindStatus
 	}
 }
@@ -233,7 +233,7 @@ func (p *planner) findCheck(kind, to string) *check {
 // addBalancerAndIngressChecks adds the probes of the real load balancers and the Ingress. local is the expectation for
 // the load balancer with externalTrafficPolicy Local.
 func (p *planner) addBalancerAndIngressChecks(local expectation) {
-	endpointNode := p.balancerNode()
+	endpointNode := p.balancerEndpointNode()
 	local.answers = []string{endpointNode.objectName(backendPod)}
 	for _, name := range []string{balancerService, localBalancerService} {
 		to := "real load balancer"
@@ -264,8 +264,8 @@ func (p *planner) addBalancerAndIngressChecks(local expectation) {
 	}
 }
 
-// sharedPods returns the names of the endpoints of the shared Services.
-func (l *layout) sharedPods() []string { return slices.Sorted(maps.Keys(l.sharedEndpoints())) }
+// sharedPodNames returns the names of the endpoints of the shared Services.
+func (l *layout) sharedPodNames() []string { return slices.Sorted(maps.Keys(l.sharedEndpoints())) }
 
 func newSkippedCheck(from, to, kind, reason string) *check {
 	return &check{Result: Result{From: from, To: to, Kind: kind, Verdict: Skipped, Reason: reason}}

@@ -8,14 +8,14 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// dnsQueries is the number of queries per DNS probe. Each uses a new socket, so they are spread over the DNS pods.
-const dnsQueries = 4
+// queriesPerDNSProbe is the number of queries per DNS probe. Each uses a new socket, so they are spread over the DNS pods.
+const queriesPerDNSProbe = 4
 
 // addDNSChecks adds the DNS probes. They always query the pods' name server, even from a node.
 func (p *insidePlanner) addDNSChecks() {
 	recordType := map[family]uint16{ipv4: dns.TypeA, ipv6: dns.TypeAAAA}[p.family]
-	service := p.clusterIP(spreadService)
-	name := p.fullName(spreadService) + "."
+	service := p.clusterIPTarget(twoEndpointService)
+	name := p.serviceFQDN(twoEndpointService) + "."
 	for _, network := range []string{udp, tcp} {
 		p.addDNSQuery("name of a Service", network, name, recordType, service.host)
 	}
@@ -25,17 +25,17 @@ func (p *insidePlanner) addDNSChecks() {
 	}
 
 	var endpoints []string
-	for _, pod := range p.sharedPods() {
+	for _, pod := range p.sharedPodNames() {
 		if a := p.family.firstAddr(p.sharedEndpoints()[pod]); a.IsValid() {
 			endpoints = append(endpoints, a.String())
 			if len(endpoints) == 1 { // one pod's name is enough
-				p.addDNSQuery("name of a pod", udp, p.fullName(pod+"."+headlessService)+".", recordType, a.String())
+				p.addDNSQuery("name of a pod", udp, p.serviceFQDN(pod+"."+headlessService)+".", recordType, a.String())
 			}
 		}
 	}
 
-	p.addDNSQuery("headless name", udp, p.fullName(headlessService)+".", recordType, endpoints...)
-	p.addDNSQuery("ExternalName", udp, p.fullName(aliasService)+".", recordType, name, service.host)
+	p.addDNSQuery("headless name", udp, p.serviceFQDN(headlessService)+".", recordType, endpoints...)
+	p.addDNSQuery("ExternalName", udp, p.serviceFQDN(externalNameService)+".", recordType, name, service.host)
 	p.addDNSQuery("SRV", udp, "_tcp._tcp."+name, dns.TypeSRV, fmt.Sprintf("%s:%d", name, service.port))
 	if reverse, err := dns.ReverseAddr(service.host); err == nil {
 		p.addDNSQuery("PTR", udp, reverse, dns.TypePTR, name)
@@ -61,7 +61,7 @@ func (p *insidePlanner) addDNSQuery(what, network, name string, recordType uint1
 		Address: p.nameserver,
 		Name:    name,
 		Type:    recordType,
-		Count:   dnsQueries,
+		Count:   queriesPerDNSProbe,
 	}
 	if p.domain == "" {
 		c.Verdict = Failed

@@ -13,16 +13,16 @@ func planInside(l *layout) (checks []*check) {
 		for _, kind := range []string{clientPod, hostPod} {
 			pod := node.objectName(kind)
 			name := map[string]string{clientPod: fromPod, hostPod: fromNode}[kind] + node.name
-			if why := l.missingReasons[pod]; why != "" {
+			if why := l.skipReasons[pod]; why != "" {
 				checks = append(checks, newSkippedCheck(name, "everything", "", why))
 				continue
 			}
 
 			for _, f := range l.ipFamilies() {
 				p := insidePlanner{
-					planner: planner{layout: l, family: f, from: name, pod: pod},
-					home:    node,
-					isPod:   kind == clientPod,
+					planner:    planner{layout: l, family: f, clientName: name, pod: pod},
+					clientNode: node,
+					isPod:      kind == clientPod,
 				}
 				hostLacksFamily := !p.isPod && len(node.hostIPs) > 0 && !f.firstAddr(node.hostIPs).IsValid()
 				if !f.firstAddr(node.clientIPs).IsValid() || hostLacksFamily {
@@ -46,15 +46,15 @@ func planInside(l *layout) (checks []*check) {
 type insidePlanner struct {
 	planner
 	// the node on which the client runs
-	home  *testNode
-	isPod bool
+	clientNode *testNode
+	isPod      bool
 }
 
 // planChecks plans all probes of the client. The baselines come first, because later probes refer to them.
 func (p *insidePlanner) planChecks() []*check {
-	for _, endpointNode := range p.selfAndNext(p.home) {
+	for _, endpointNode := range p.nodeAndNeighbor(p.clientNode) {
 		podTarget := p.addrTarget(endpointNode.backendIPs, podPort, "the pod")
-		toPod := p.addCheck(kindNetwork, "pod on "+endpointNode.name, tcp, podTarget,
+		toPod := p.addCheck(kindBaseline, "pod on "+endpointNode.name, tcp, podTarget,
 			expectAnswerFrom(endpointNode, backendPod, sourceRuleAny))
 		toHost := p.addHostBaseline(endpointNode, endpointNode.hostIPs)
 		p.addClusterIPChecks(endpointNode, toPod, toHost)
@@ -62,24 +62,24 @@ func (p *insidePlanner) planChecks() []*check {
 	}
 
 	p.addSharedClusterIPChecks()
-	for _, node := range p.selfAndNext(p.home) {
+	for _, node := range p.nodeAndNeighbor(p.clientNode) {
 		addrs := p.nodePortAddrs(node, p.family)
-		for _, endpointNode := range p.selfAndNext(p.home) {
-			baseline := p.findCheck(kindNetwork, "node "+endpointNode.name)
+		for _, endpointNode := range p.nodeAndNeighbor(p.clientNode) {
+			baseline := p.findCheck(kindBaseline, "node "+endpointNode.name)
 			p.addNodePortChecks(node, addrs, endpointNode, p.masqueradedSourceRule(), baseline)
 			p.addLocalNodePortCheck(node, addrs, endpointNode, p.expectPolicyLocal(node, endpointNode))
 		}
 	}
 
-	homeAddrs := p.nodePortAddrs(p.home, p.family)
+	homeAddrs := p.nodePortAddrs(p.clientNode, p.family)
 	p.addSecondaryAddrChecks(p.family.firstAddr(homeAddrs))
 	if !p.isPod {
-		p.addEmptyNodePortCheck(p.home, homeAddrs)
-		p.addHealthChecks(p.home, homeAddrs)
+		p.addNoEndpointsNodePortCheck(p.clientNode, homeAddrs)
+		p.addHealthChecks(p.clientNode, homeAddrs)
 	}
 
 	// From inside the cluster, any source address is accepted for the real load balancer with policy Local.
-	local := p.expectPolicyLocal(p.home, p.balancerNode())
+	local := p.expectPolicyLocal(p.clientNode, p.balancerEndpointNode())
 	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: local.inconclusiveReason})
 	p.addDNSChecks()
 	return p.checks
@@ -111,44 +111,44 @@ func (p *insidePlanner) addClusterIPChecks(endpointNode *testNode, toPod, toHost
 
 	// Check that externalTrafficPolicy Local does not apply to the ClusterIP.
 	p.addCheck(kindClusterIP, "ClusterIP, external policy Local, endpoint on "+endpointNode.name, tcp,
-		p.clusterIP(endpointNode.objectName(localService)), e)
+		p.clusterIPTarget(endpointNode.objectName(externalLocalService)), e)
 	for _, network := range []string{tcp, udp} {
 		p.addCheck(kindClusterIP, "ClusterIP, endpoint on "+endpointNode.name, network,
-			p.clusterIP(endpointNode.objectName(clusterService)), e)
+			p.clusterIPTarget(endpointNode.objectName(clusterPolicyService)), e)
 	}
 
 	// With internalTrafficPolicy Local, an endpoint on another node must not be reached.
-	if endpointNode != p.home {
-		e.failures = expectDropped().failures
+	if endpointNode != p.clientNode {
+		e.acceptedFailures = expectDropped().acceptedFailures
 	}
 	p.addCheck(kindClusterIP, "ClusterIP, policy Local, endpoint on "+endpointNode.name, tcp,
-		p.clusterIP(endpointNode.objectName(internalService)), e)
+		p.clusterIPTarget(endpointNode.objectName(internalLocalService)), e)
 
 	e = expectAnswerFrom(endpointNode, hostPod, sourceRuleAny)
 	e.baseline = toHost
 	p.addCheck(kindClusterIP, "ClusterIP, hostNetwork endpoint on "+endpointNode.name, tcp,
-		p.requireHostEndpoint(endpointNode, p.clusterIP(endpointNode.objectName(hostService))), e)
+		p.requireHostEndpoint(endpointNode, p.clusterIPTarget(endpointNode.objectName(hostNetworkService))), e)
 }
 
 // addSharedClusterIPChecks adds the probes of hairpinning, balancing, session affinity and a Service without endpoints.
 func (p *insidePlanner) addSharedClusterIPChecks() {
 	if p.isPod {
 		for _, network := range []string{tcp, udp} {
-			p.addCheck(kindClusterIP, "ClusterIP, the pod itself", network, p.clusterIP(p.home.objectName(selfService)),
-				expectAnswerFrom(p.home, clientPod, sourceRuleMasqueraded))
+			p.addCheck(kindClusterIP, "ClusterIP, the pod itself", network, p.clusterIPTarget(p.clientNode.objectName(hairpinService)),
+				expectAnswerFrom(p.clientNode, clientPod, sourceRuleMasqueraded))
 		}
 	}
 
-	spread := p.addCheck(kindClusterIP, "ClusterIP, two endpoints", tcp, p.clusterIP(spreadService),
-		expectation{answers: p.sharedPods(), source: sourceRuleVariable})
-	spread.probe.Count = manyConnections
+	spread := p.addCheck(kindClusterIP, "ClusterIP, two endpoints", tcp, p.clusterIPTarget(twoEndpointService),
+		expectation{answers: p.sharedPodNames(), source: sourceRuleVariable})
+	spread.probe.Count = balancingConnections
 
-	affinity := p.addCheck(kindClusterIP, "ClusterIP, session affinity", tcp, p.clusterIP(affinityService),
-		expectation{answers: p.sharedPods(), oneOf: true, source: sourceRuleVariable})
-	affinity.probe.Count = manyConnections
+	affinity := p.addCheck(kindClusterIP, "ClusterIP, session affinity", tcp, p.clusterIPTarget(affinityService),
+		expectation{answers: p.sharedPodNames(), wantsSingleAnswer: true, source: sourceRuleVariable})
+	affinity.probe.Count = balancingConnections
 
 	for _, network := range []string{tcp, udp} {
-		p.addCheck(kindClusterIP, "ClusterIP, no endpoints", network, p.clusterIP(emptyService), expectRejected())
+		p.addCheck(kindClusterIP, "ClusterIP, no endpoints", network, p.clusterIPTarget(noEndpointsService), expectRejected())
 	}
 }
 
@@ -156,39 +156,39 @@ func (p *insidePlanner) addSharedClusterIPChecks() {
 // them, so the network needs no route to them.
 func (p *insidePlanner) addExternalAddrChecks(endpointNode *testNode, toPod *check) {
 	e := expectAnswerFrom(endpointNode, backendPod, p.masqueradedSourceRule())
-	e.syntheticAddr = !p.isPod
+	e.mayLackRoute = !p.isPod
 	p.addCheck(kindLoadBalancer, "LoadBalancer, endpoint on "+endpointNode.name, tcp,
-		p.loadBalancerTarget(endpointNode.objectName(clusterService)), e)
+		p.loadBalancerTarget(endpointNode.objectName(clusterPolicyService)), e)
 
 	e.source = sourceRuleAny // IPVS preserves a pod's source address, and iptables does not
-	externalIP := p.serviceTarget(endpointNode.objectName(externalService), func(svc *corev1.Service) target {
+	externalIP := p.serviceTarget(endpointNode.objectName(externalIPService), func(svc *corev1.Service) target {
 		return p.addrTarget(parseAddrs(svc.Spec.ExternalIPs), svc.Spec.Ports[0].Port, "the Service")
 	})
 	p.addCheck(kindExternalIP, "externalIP, endpoint on "+endpointNode.name, tcp, externalIP, e)
 
-	e = p.expectPolicyLocal(p.home, endpointNode)
+	e = p.expectPolicyLocal(p.clientNode, endpointNode)
 	e.answers = []string{endpointNode.objectName(backendPod)}
-	e.syntheticAddr = !p.isPod
+	e.mayLackRoute = !p.isPod
 	e.baseline = toPod
 	p.addCheck(kindLoadBalancer, "LoadBalancer, policy Local, endpoint on "+endpointNode.name, tcp,
-		p.loadBalancerTarget(endpointNode.objectName(localService)), e)
+		p.loadBalancerTarget(endpointNode.objectName(externalLocalService)), e)
 }
 
 // expectPolicyLocal returns the expectation for an external address on node with externalTrafficPolicy Local, when the
 // endpoint is on endpointNode. The policy is meant for external clients, so a node lets its own pods and processes
 // reach all endpoints.
 func (p *insidePlanner) expectPolicyLocal(node, endpointNode *testNode) expectation {
-	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindNetwork, "pod on "+endpointNode.name)}
+	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindBaseline, "pod on "+endpointNode.name)}
 	switch {
-	case node != p.home && node == endpointNode:
+	case node != p.clientNode && node == endpointNode:
 		return expectation{} // another node that has the endpoint must answer, with any source address
-	case node != p.home && p.isPod:
+	case node != p.clientNode && p.isPod:
 		return expectation{inconclusiveReason: "depends on whether the pod network masquerades connections to nodes"}
-	case node != p.home:
+	case node != p.clientNode:
 		return expectDropped()
 	case node != endpointNode && p.proxy.Mode == "ipvs":
 		return expectation{inconclusiveReason: "depends on the version of kube-proxy in the mode ipvs"}
-	case node != endpointNode && p.isPod && !p.proxy.detectsPods(p.family):
+	case node != endpointNode && p.isPod && !p.proxy.detectsPodTraffic(p.family):
 		return expectation{inconclusiveReason: "kube-proxy has no clusterCIDR, so it takes pods for clients outside"}
 	}
 	return e
@@ -198,7 +198,7 @@ func (p *insidePlanner) expectPolicyLocal(node, endpointNode *testNode) expectat
 func (p *insidePlanner) addSecondaryAddrChecks(primary netip.Addr) {
 	var addrs []netip.Addr
 	dns, _ := netip.ParseAddrPort(p.nameserver) // a node-local DNS cache may have added its address to an interface
-	for _, link := range p.home.interfaceAddrs {
+	for _, link := range p.clientNode.interfaceAddrs {
 		if a := link.Address; a != primary && a != dns.Addr() && familyOf(a) == p.family {
 			addrs = append(addrs, a)
 		}
@@ -207,6 +207,6 @@ func (p *insidePlanner) addSecondaryAddrChecks(primary netip.Addr) {
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	addrs = slices.Compact(addrs)
 	for _, a := range addrs[:min(len(addrs), maxSecondaryAddrs)] {
-		p.addSecondaryAddrCheck(p.home, a, dependsOnAddresses)
+		p.addSecondaryAddrCheck(p.clientNode, a, reasonNodePortAddresses)
 	}
 }

@@ -30,12 +30,12 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 			for _, a := range l.nodePortAddrs(node, f) {
 				// With a custom dialer, every address must be reachable. Other addresses are probed until they have answered once,
 				// so that a later outage is reported as a failure rather than skipped.
-				s.reached[a] = s.reached[a] || s.cfg.DialExternal != nil
-				if !s.reached[a] {
+				s.reachedNodeAddrs[a] = s.reachedNodeAddrs[a] || s.cfg.DialExternal != nil
+				if !s.reachedNodeAddrs[a] {
 					p := planner{layout: l, family: f}
 					addrs := []netip.Addr{a}
 					p.addHostBaseline(node, addrs)
-					p.addCheck(kindNodePort, "", tcp, p.nodePort(node.objectName(clusterService), tcp, addrs),
+					p.addCheck(kindNodePort, "", tcp, p.nodePortTarget(node.objectName(clusterPolicyService), tcp, addrs),
 						expectAnswerFrom(node, backendPod, sourceRuleAny))
 					checks = append(checks, p.checks...)
 				}
@@ -44,14 +44,14 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	}
 
 	checks = slices.DeleteFunc(checks, func(c *check) bool { return !c.isRunnable() })
-	run := runner{observe: s.runProbes, layout: l}
+	run := runner{runProbes: s.runProbes, layout: l}
 	run.runOnce(ctx, checks)
 	for _, c := range checks {
 		if a, err := netip.ParseAddrPort(c.Address); err == nil && c.Outcome == Answered {
-			s.reached[a.Addr()] = true
+			s.reachedNodeAddrs[a.Addr()] = true
 		}
 	}
-	return outsideAccess{reachable: s.reached}
+	return outsideAccess{reachable: s.reachedNodeAddrs}
 }
 
 // outsideSkipReason returns a message if this machine is one of the tested nodes and so cannot act as an external
@@ -75,7 +75,7 @@ func planOutside(l *layout, access outsideAccess) (checks []*check) {
 	}
 
 	for _, f := range l.ipFamilies() {
-		p := planner{layout: l, family: f, from: fromOutside}
+		p := planner{layout: l, family: f, clientName: fromOutside}
 		// Add the baselines of all reachable nodes first, because each node's checks also use the next node's baseline.
 		addrsByNode := map[*testNode][]netip.Addr{}
 		for _, node := range l.nodes {
@@ -113,17 +113,17 @@ func unreachableReason(f family) string {
 
 // addOutsideNodeChecks adds the probes from outside the cluster to one node's reachable addresses.
 func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
-	for _, endpointNode := range p.selfAndNext(node) {
-		baseline := p.findCheck(kindNetwork, "node "+endpointNode.name)
+	for _, endpointNode := range p.nodeAndNeighbor(node) {
+		baseline := p.findCheck(kindBaseline, "node "+endpointNode.name)
 		p.addNodePortChecks(node, addrs, endpointNode, sourceRuleMasqueraded, baseline)
 		e := expectDropped()
 		if endpointNode == node {
-			e = expectation{source: sourceRulePreserved, baseline: p.findCheck(kindNetwork, "node "+endpointNode.name)}
+			e = expectation{source: sourceRulePreserved, baseline: p.findCheck(kindBaseline, "node "+endpointNode.name)}
 		}
 		p.addLocalNodePortCheck(node, addrs, endpointNode, e)
 	}
 
-	p.addEmptyNodePortCheck(node, addrs)
+	p.addNoEndpointsNodePortCheck(node, addrs)
 	p.addHealthChecks(node, addrs)
 
 	// The extra addresses from the Config must answer. The node's other secondary addresses may or may not.
@@ -135,7 +135,7 @@ func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
 
 	for _, a := range addrs[1:] {
 		if !slices.Contains(node.extraAddrs, a) {
-			p.addSecondaryAddrCheck(node, a, dependsOnAddresses)
+			p.addSecondaryAddrCheck(node, a, reasonNodePortAddresses)
 		}
 	}
 }
@@ -146,5 +146,5 @@ func (p *planner) expectLocalBalancer() expectation {
 	if p.balancersRequired {
 		return expectation{}
 	}
-	return expectation{source: sourceRulePreserved, baseline: p.findCheck(kindNetwork, "node "+p.balancerNode().name)}
+	return expectation{source: sourceRulePreserved, baseline: p.findCheck(kindBaseline, "node "+p.balancerEndpointNode().name)}
 }

@@ -99,7 +99,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 		for _, kind := range []string{backendPod, clientPod, hostPod} {
 			pod := newPod(node.objectName(kind), node.name, img)
 			if _, shared := l.sharedEndpoints()[pod.Name]; shared {
-				pod.Labels[sharedLabel] = "true"
+				pod.Labels[sharedEndpointLabel] = "true"
 				pod.Spec.Hostname = pod.Name
 				pod.Spec.Subdomain = headlessService
 			}
@@ -110,7 +110,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 
 			_, err := core.Pods(l.namespace).Create(ctx, pod, metav1.CreateOptions{})
 			if kind == hostPod && isRejected(err) {
-				l.missingReasons[pod.Name] = "the cluster refuses pods in the host network: " +
+				l.skipReasons[pod.Name] = "the cluster refuses pods in the host network: " +
 					strings.TrimPrefix(err.Error(), fmt.Sprintf("pods %q is forbidden: ", pod.Name))
 			} else if err != nil {
 				return fmt.Errorf("create a pod on %s: %w", node.name, err)
@@ -175,7 +175,7 @@ func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Dura
 		}
 		for kind, ips := range ipsByKind {
 			name := node.objectName(kind)
-			if l.missingReasons[name] != "" {
+			if l.skipReasons[name] != "" {
 				continue
 			}
 
@@ -255,7 +255,7 @@ func (s *Session) readNetworks(ctx context.Context) error {
 			return fmt.Errorf("read the node %s: %w", node.name, err)
 		}
 		node.statusAddrs = nodeAddresses(apiNode)
-		if name := node.objectName(hostPod); l.missingReasons[name] == "" {
+		if name := node.objectName(hostPod); l.skipReasons[name] == "" {
 			host, err := s.execProbeClient(ctx, name, probe.Request{})
 			if err != nil {
 				return err

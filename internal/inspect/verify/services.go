@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	podPort     = 8080
-	sharedLabel = "minato.io/verify-shared"
-	// unservedClass is a loadBalancerClass that no controller implements, so Services with it cost nothing. The run writes
+	podPort             = 8080
+	sharedEndpointLabel = "minato.io/verify-shared"
+	// fakeLoadBalancerClass is a loadBalancerClass that no controller implements, so Services with it cost nothing. The run writes
 	// their status addresses itself, and the proxies treat those like any other.
-	unservedClass = "minato.io/verify"
+	fakeLoadBalancerClass = "minato.io/verify"
 
 	optionalAddressTimeout = 10 * time.Second
 	requiredAddressTimeout = 3 * time.Minute // clouds are slow, and ingress-nginx writes the status once a minute
@@ -33,18 +33,18 @@ const (
 // that claims one steals nobody's traffic. Each run uses a random first address and port, to avoid collisions with
 // concurrent runs.
 type addrAllocator struct {
-	next  byte
-	taken []netip.Addr // node addresses; some labs use the documentation ranges
+	lastByte  byte
+	nodeAddrs []netip.Addr // node addresses; some labs use the documentation ranges
 }
 
 // allocate returns the next free address of each family, from 203.0.113.0/24 and 2001:db8:6d69:6e61::/64. Both
 // addresses end in the same byte, which wraps around.
 func (a *addrAllocator) allocate(families []corev1.IPFamily) (addrs []string) {
 	for {
-		a.next++
-		a4 := netip.AddrFrom4([4]byte{203, 0, 113, a.next})
-		a6 := netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 0x6d, 0x69, 0x6e, 0x61, 15: a.next})
-		if a.next == 0 || a.next == 255 || slices.Contains(a.taken, a4) {
+		a.lastByte++
+		a4 := netip.AddrFrom4([4]byte{203, 0, 113, a.lastByte})
+		a6 := netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 0x6d, 0x69, 0x6e, 0x61, 15: a.lastByte})
+		if a.lastByte == 0 || a.lastByte == 255 || slices.Contains(a.nodeAddrs, a4) {
 			continue
 		}
 		for _, f := range families {
@@ -78,9 +78,9 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	l := &s.layout
 	port := 20000 + rand.Int32N(10000)
 
-	shared := map[string]string{sharedLabel: "true"}
-	spread := newService(spreadService, corev1.ServiceTypeClusterIP, port, shared)
-	empty := newService(emptyService, corev1.ServiceTypeNodePort, port, podSelector("none"))
+	shared := map[string]string{sharedEndpointLabel: "true"}
+	spread := newService(twoEndpointService, corev1.ServiceTypeClusterIP, port, shared)
+	empty := newService(noEndpointsService, corev1.ServiceTypeNodePort, port, podSelector("none"))
 	affinity := newService(affinityService, corev1.ServiceTypeClusterIP, port, shared)
 	affinity.Spec.SessionAffinity = corev1.ServiceAffinityClientIP
 	headless := newService(headlessService, corev1.ServiceTypeClusterIP, port, shared)
@@ -91,9 +91,9 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 		return err
 	}
 
-	allocator := &addrAllocator{next: byte(rand.N(256))}
+	allocator := &addrAllocator{lastByte: byte(rand.N(256))}
 	for _, n := range nodes {
-		allocator.taken = append(allocator.taken, nodeAddresses(&n)...)
+		allocator.nodeAddrs = append(allocator.nodeAddrs, nodeAddresses(&n)...)
 	}
 
 	for _, node := range l.nodes {
@@ -103,9 +103,9 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 	}
 
 	if why := loadBalancerSkipReason(ctx, s.api, s.cfg, nodes); why != "" {
-		l.missingReasons[balancerService] = why
-		l.missingReasons[localBalancerService] = why
-	} else if err := s.createBalancers(ctx); err != nil {
+		l.skipReasons[balancerService] = why
+		l.skipReasons[localBalancerService] = why
+	} else if err := s.createRealLoadBalancers(ctx); err != nil {
 		return err
 	}
 	return s.createIngress(ctx, port)
@@ -115,15 +115,15 @@ func (s *Session) createServices(ctx context.Context, nodes []corev1.Node) error
 func (s *Session) createNodeServices(ctx context.Context, node *testNode, port int32, allocator *addrAllocator) error {
 	l := &s.layout
 	backend := podSelector(node.objectName(backendPod))
-	families := l.services[spreadService].Spec.IPFamilies
+	families := l.services[twoEndpointService].Spec.IPFamilies
 
-	internal := newService(node.objectName(internalService), corev1.ServiceTypeClusterIP, port, backend)
+	internal := newService(node.objectName(internalLocalService), corev1.ServiceTypeClusterIP, port, backend)
 	internal.Spec.InternalTrafficPolicy = new(corev1.ServiceInternalTrafficPolicyLocal)
-	external := newService(node.objectName(externalService), corev1.ServiceTypeClusterIP, port, backend)
+	external := newService(node.objectName(externalIPService), corev1.ServiceTypeClusterIP, port, backend)
 	external.Spec.ExternalIPs = allocator.allocate(families)
-	self := newService(node.objectName(selfService), corev1.ServiceTypeClusterIP, port,
+	self := newService(node.objectName(hairpinService), corev1.ServiceTypeClusterIP, port,
 		podSelector(node.objectName(clientPod)))
-	host := newService(node.objectName(hostService), corev1.ServiceTypeNodePort, port,
+	host := newService(node.objectName(hostNetworkService), corev1.ServiceTypeNodePort, port,
 		podSelector(node.objectName(hostPod)))
 	host.Spec.Ports = host.Spec.Ports[:1] // TCP only
 	host.Spec.Ports[0].TargetPort = intstr.FromInt32(l.hostPort())
@@ -131,25 +131,25 @@ func (s *Session) createNodeServices(ctx context.Context, node *testNode, port i
 		return err
 	}
 
-	local := newService(node.objectName(localService), corev1.ServiceTypeLoadBalancer, port, backend)
+	local := newService(node.objectName(externalLocalService), corev1.ServiceTypeLoadBalancer, port, backend)
 	local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
-	cluster := newService(node.objectName(clusterService), corev1.ServiceTypeLoadBalancer, port, backend)
+	cluster := newService(node.objectName(clusterPolicyService), corev1.ServiceTypeLoadBalancer, port, backend)
 	for _, svc := range []*corev1.Service{cluster, local} {
-		if err := s.createUnserved(ctx, svc, allocator.allocate(families)); err != nil {
+		if err := s.createFakeLoadBalancer(ctx, svc, allocator.allocate(families)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// createUnserved creates a LoadBalancer Service of unservedClass and writes addrs into its status. If the cluster
+// createFakeLoadBalancer creates a LoadBalancer Service of fakeLoadBalancerClass and writes addrs into its status. If the cluster
 // rejects it, it creates a NodePort Service instead.
-func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs []string) error {
+func (s *Session) createFakeLoadBalancer(ctx context.Context, svc *corev1.Service, addrs []string) error {
 	api := s.api.CoreV1().Services(s.layout.namespace)
-	svc.Spec.LoadBalancerClass = new(unservedClass)
+	svc.Spec.LoadBalancerClass = new(fakeLoadBalancerClass)
 	created, err := api.Create(ctx, svc, metav1.CreateOptions{})
 	if isRejected(err) {
-		s.layout.missingReasons[svc.Name] = err.Error()
+		s.layout.skipReasons[svc.Name] = err.Error()
 		svc.Spec.Type = corev1.ServiceTypeNodePort
 		svc.Spec.LoadBalancerClass = nil
 		return s.createEachService(ctx, svc)
@@ -169,16 +169,16 @@ func (s *Session) createUnserved(ctx context.Context, svc *corev1.Service, addrs
 	case err == nil:
 		s.layout.services[svc.Name] = created
 	case isRejected(err):
-		s.layout.missingReasons[svc.Name] = err.Error()
+		s.layout.skipReasons[svc.Name] = err.Error()
 	default:
 		return fmt.Errorf("write the address of the Service %s: %w", svc.Name, err)
 	}
 	return nil
 }
 
-// restoreAddresses rewrites the status addresses set by createUnserved. k3s's ServiceLB clears the status of a
+// restoreFakeAddresses rewrites the status addresses set by createFakeLoadBalancer. k3s's ServiceLB clears the status of a
 // LoadBalancer of any class whenever its endpoints change. Errors are ignored; they show up as failed probes.
-func (s *Session) restoreAddresses(ctx context.Context) {
+func (s *Session) restoreFakeAddresses(ctx context.Context) {
 	api := s.api.CoreV1().Services(s.layout.namespace)
 	list, err := api.List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -187,7 +187,7 @@ func (s *Session) restoreAddresses(ctx context.Context) {
 
 	for _, current := range list.Items {
 		stored := s.layout.services[current.Name]
-		if stored == nil || ptr.Deref(stored.Spec.LoadBalancerClass, "") != unservedClass {
+		if stored == nil || ptr.Deref(stored.Spec.LoadBalancerClass, "") != fakeLoadBalancerClass {
 			continue
 		}
 		if len(current.Status.LoadBalancer.Ingress) < len(stored.Status.LoadBalancer.Ingress) {
@@ -206,14 +206,14 @@ func (s *Session) createEachService(ctx context.Context, services ...*corev1.Ser
 		case err == nil:
 			s.layout.services[svc.Name] = created
 		case isRejected(err) && svc.Spec.Type == corev1.ServiceTypeNodePort: // its ClusterIP can still be probed
-			s.layout.missingReasons[svc.Name] = err.Error()
+			s.layout.skipReasons[svc.Name] = err.Error()
 			svc.Spec.Type = corev1.ServiceTypeClusterIP
 			svc.Spec.ExternalTrafficPolicy = ""
 			if err := s.createEachService(ctx, svc); err != nil {
 				return err
 			}
 		case isRejected(err) && (svc.Spec.Type != corev1.ServiceTypeClusterIP || len(svc.Spec.ExternalIPs) > 0):
-			s.layout.missingReasons[svc.Name] = err.Error()
+			s.layout.skipReasons[svc.Name] = err.Error()
 		default:
 			return fmt.Errorf("create the Service %s: %w", svc.Name, err)
 		}
@@ -228,11 +228,11 @@ func (l *layout) hostPort() int32 {
 	return cmp.Or(port.NodePort, 31000+port.Port%1000)
 }
 
-func (s *Session) createBalancers(ctx context.Context) error {
+func (s *Session) createRealLoadBalancers(ctx context.Context) error {
 	l := &s.layout
 	l.balancersRequired = s.cfg.LoadBalancers == LoadBalancersYes || s.cfg.LoadBalancerClass != ""
 	for _, name := range []string{balancerService, localBalancerService} {
-		svc := newService(name, corev1.ServiceTypeLoadBalancer, 80, podSelector(l.balancerNode().objectName(backendPod)))
+		svc := newService(name, corev1.ServiceTypeLoadBalancer, 80, podSelector(l.balancerEndpointNode().objectName(backendPod)))
 		svc.Spec.Ports = svc.Spec.Ports[:1] // many clouds allow only one protocol
 		if name == localBalancerService {
 			svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
@@ -243,15 +243,15 @@ func (s *Session) createBalancers(ctx context.Context) error {
 		if err := s.createEachService(ctx, svc); err != nil {
 			return err
 		}
-		if why := l.missingReasons[name]; why != "" && l.balancersRequired {
+		if why := l.skipReasons[name]; why != "" && l.balancersRequired {
 			return fmt.Errorf("create a load balancer: %s", why)
 		}
 	}
 	return nil
 }
 
-// balancerNode returns the node that hosts the endpoint of the real load balancers and the Ingress.
-func (l *layout) balancerNode() *testNode { return l.nodes[len(l.nodes)-1] }
+// balancerEndpointNode returns the node that hosts the endpoint of the real load balancers and the Ingress.
+func (l *layout) balancerEndpointNode() *testNode { return l.nodes[len(l.nodes)-1] }
 
 func (l *layout) ingressHost() string { return l.namespace + ".test" }
 
@@ -262,7 +262,7 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 	}
 
 	backend := newService(ingressName, corev1.ServiceTypeClusterIP, port,
-		podSelector(l.balancerNode().objectName(backendPod)))
+		podSelector(l.balancerEndpointNode().objectName(backendPod)))
 	backend.Spec.Ports = backend.Spec.Ports[:1]
 	if err := s.createEachService(ctx, backend); err != nil {
 		return err
@@ -293,15 +293,15 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 	return nil
 }
 
-// createAlias creates the ExternalName Service. It points to an in-cluster name, so no query has to leave the cluster.
-func (s *Session) createAlias(ctx context.Context) error {
+// createExternalNameService creates the ExternalName Service. It points to an in-cluster name, so no query has to leave the cluster.
+func (s *Session) createExternalNameService(ctx context.Context) error {
 	return s.createEachService(ctx, &corev1.Service{
-		ObjectMeta: metav1.ObjectMeta{Name: aliasService},
-		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: s.layout.fullName(spreadService)},
+		ObjectMeta: metav1.ObjectMeta{Name: externalNameService},
+		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: s.layout.serviceFQDN(twoEndpointService)},
 	})
 }
 
-func (l *layout) fullName(name string) string {
+func (l *layout) serviceFQDN(name string) string {
 	return name + "." + l.namespace + ".svc." + cmp.Or(l.domain, "cluster.local")
 }
 

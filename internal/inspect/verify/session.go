@@ -21,11 +21,11 @@ import (
 // Session keeps the probe pods and Services alive between rounds of probes, even across node restarts. It is not safe
 // for concurrent use.
 type Session struct {
-	cfg       Config
-	api       kubernetes.Interface
-	namespace *namespace
-	layout    layout
-	reached   map[netip.Addr]bool // node addresses that have answered this machine at least once
+	cfg              Config
+	api              kubernetes.Interface
+	namespace        *namespace
+	layout           layout
+	reachedNodeAddrs map[netip.Addr]bool // node addresses that have answered this machine at least once
 }
 
 // Start creates the namespace, the Services and the pods, and waits until the pods are ready. On error, it deletes what
@@ -47,7 +47,7 @@ func Start(ctx context.Context, cfg Config) (*Session, error) {
 		return nil, fmt.Errorf("connect to the API: %w", err)
 	}
 
-	s := &Session{cfg: cfg, api: api, reached: map[netip.Addr]bool{}}
+	s := &Session{cfg: cfg, api: api, reachedNodeAddrs: map[netip.Addr]bool{}}
 	if err := s.setUp(ctx); err != nil {
 		return nil, errors.Join(err, s.Close(ctx))
 	}
@@ -71,11 +71,11 @@ func (s *Session) setUp(ctx context.Context) error {
 
 	s.namespace = newNamespace(s.api, s.logf)
 	s.layout = layout{
-		namespace:      s.namespace.name,
-		proxy:          readProxySettings(ctx, s.api),
-		ingressClass:   s.cfg.IngressClass,
-		services:       map[string]*corev1.Service{},
-		missingReasons: map[string]string{},
+		namespace:    s.namespace.name,
+		proxy:        readProxySettings(ctx, s.api),
+		ingressClass: s.cfg.IngressClass,
+		services:     map[string]*corev1.Service{},
+		skipReasons:  map[string]string{},
 	}
 
 	s.layout.proxy.MasqueradeAll = s.layout.proxy.MasqueradeAll || s.cfg.MasqueradeAll
@@ -106,7 +106,7 @@ func (s *Session) setUp(ctx context.Context) error {
 		return err
 	}
 
-	if err := s.createAlias(ctx); err != nil {
+	if err := s.createExternalNameService(ctx); err != nil {
 		return err
 	}
 	if err := s.awaitAddresses(ctx); err != nil {
@@ -147,7 +147,7 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 
 // probeOnce plans and runs one round of probes.
 func (s *Session) probeOnce(ctx context.Context) Report {
-	run := runner{observe: s.runProbes, layout: &s.layout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
+	run := runner{runProbes: s.runProbes, layout: &s.layout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
 	checks := planInside(&s.layout)
 	s.logf("running %s from pods and nodes", plural.Count(len(checks), "probe"))
 

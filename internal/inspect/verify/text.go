@@ -30,7 +30,7 @@ func (r Report) WriteText(out io.Writer, all bool) error {
 	} else {
 		fmt.Fprintln(table, "TO\tFROM A POD\tFROM A NODE\tFROM OUTSIDE")
 		kinds := []string{
-			kindNetwork, kindClusterIP, kindNodePort, kindLoadBalancer, kindExternalIP, kindHealth, kindDNS, kindIngress,
+			kindBaseline, kindClusterIP, kindNodePort, kindLoadBalancer, kindExternalIP, kindHealthCheck, kindDNS, kindIngress,
 		}
 		for _, kind := range kinds {
 			if slices.ContainsFunc(r.Results, func(p Result) bool { return p.Kind == kind }) {

@@ -75,8 +75,8 @@ type Writer struct {
 	Namespace    string
 	HeartbeatKey []byte // if empty, the key in the Secret is kept or generated
 
-	desired     map[string]string // the data that the Secret should have
-	namesReadAt time.Time
+	desiredData    map[string]string // the data that the Secret should have
+	apiNamesReadAt time.Time
 }
 
 // Run keeps the Secret up to date until ctx is canceled, and then returns nil.
@@ -95,7 +95,7 @@ func (w *Writer) Run(ctx context.Context) error {
 			func(err error) { w.Log.Warn("the account may not watch the Secret "+secretName, "error", err) })
 	})
 
-	w.desired = map[string]string{}
+	w.desiredData = map[string]string{}
 	return w.WatchSnapshots(ctx, changed, func(s *model.Snapshot, _ bool) time.Duration {
 		if o := secret.Load(); o != nil {
 			if err := w.updateSecret(ctx, o, s); err != nil {
@@ -110,33 +110,33 @@ func (w *Writer) Run(ctx context.Context) error {
 // updateSecret writes the Secret if its data is out of date. A value that can no longer be discovered is kept.
 func (w *Writer) updateSecret(ctx context.Context, secret *corev1.Secret, s *model.Snapshot) error {
 	discovered := map[string]string{heartbeatKey: string(w.HeartbeatKey), apiServersKey: strings.Join(APIServers(s), "\n")}
-	if time.Since(w.namesReadAt) >= apiNamesTTL {
+	if time.Since(w.apiNamesReadAt) >= apiNamesTTL {
 		names, err := kube.APIServerHosts(ctx, w.Client)
 		if err != nil {
 			w.Log.Warn("cannot read the name by which kube-proxy reaches the API", "error", err)
 			names = nil
 		}
 		discovered[apiNamesKey] = strings.Join(names, "\n")
-		w.namesReadAt = time.Now()
+		w.apiNamesReadAt = time.Now()
 	}
 
 	have := map[string]string{}
 	for _, key := range []string{heartbeatKey, apiServersKey, apiNamesKey} {
 		have[key] = string(secret.Data[key])
 		// Prefer a discovered value, then the stored one, then the remembered one, which refills an emptied Secret.
-		w.desired[key] = cmp.Or(discovered[key], have[key], w.desired[key])
+		w.desiredData[key] = cmp.Or(discovered[key], have[key], w.desiredData[key])
 	}
 
-	if w.desired[heartbeatKey] == "" {
-		w.desired[heartbeatKey] = rand.Text() + rand.Text()
+	if w.desiredData[heartbeatKey] == "" {
+		w.desiredData[heartbeatKey] = rand.Text() + rand.Text()
 	}
-	if maps.Equal(have, w.desired) {
+	if maps.Equal(have, w.desiredData) {
 		return nil
 	}
 
 	secret = secret.DeepCopy()
 	secret.Data = map[string][]byte{}
-	for key, value := range w.desired {
+	for key, value := range w.desiredData {
 		secret.Data[key] = []byte(value)
 	}
 

@@ -109,8 +109,8 @@ func (r *leaseState) get() (*coordinationv1.Lease, map[string]time.Time) {
 	return r.lease, r.listedSince
 }
 
-// nextAgeTimer returns a channel that fires when the next entry reaches one of the ages, or nil if none will.
-func nextAgeTimer(since map[string]time.Time, now time.Time, ages ...time.Duration) <-chan time.Time {
+// timerForNextAge returns a channel that fires when the next entry reaches one of the ages, or nil if none will.
+func timerForNextAge(since map[string]time.Time, now time.Time, ages ...time.Duration) <-chan time.Time {
 	var waits []time.Duration
 	for _, at := range since {
 		for _, age := range ages {
@@ -157,7 +157,7 @@ func Watch(ctx context.Context, cfg Config, changed func([]model.Peer)) {
 		case <-ctx.Done():
 			return
 		case <-r.changed:
-		case <-nextAgeTimer(since, now, entryTTL):
+		case <-timerForNextAge(since, now, entryTTL):
 		}
 	}
 }

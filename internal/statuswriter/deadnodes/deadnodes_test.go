@@ -142,7 +142,7 @@ func TestAgentsPublishSilentNodes(t *testing.T) {
 	inCluster(t, "two agents disagree", func(c *cluster) {
 		c.hear("b c", "a b c")
 		c.hear("a", "a b c:silent")
-		c.after(objectionDelay+moment, "", 2)
+		c.after(removeLiveNodeDelay+moment, "", 2)
 		c.after(time.Hour, "", 2)
 	})
 	inCluster(t, "a write is not repeated while the watch is behind", func(c *cluster) {
@@ -178,7 +178,7 @@ func TestAStaleRecordEnds(t *testing.T) {
 	inCluster(t, "from long before the start", func(c *cluster) { c.after(moment, "", 0) }, written(time.Hour))
 	inCluster(t, "when an agent hears the nodes", func(c *cluster) {
 		c.hear("c", "b c")
-		c.after(objectionDelay+moment, "", 1)
+		c.after(removeLiveNodeDelay+moment, "", 1)
 	}, written(0))
 }
 

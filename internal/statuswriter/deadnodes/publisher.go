@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// objectionDelay is how long an agent waits before it removes a node that it still considers alive. The agent that
+	// removeLiveNodeDelay is how long an agent waits before it removes a node that it still considers alive. The agent that
 	// listed the node may just have noticed the failure sooner.
-	objectionDelay = time.Second
+	removeLiveNodeDelay = time.Second
 
 	// Agents stagger their writes in the order of their names, so that the first one usually spares the others a conflict.
 	staggerInterval = 20 * time.Millisecond
@@ -40,7 +40,7 @@ type Publisher struct {
 	state       *leaseState
 	membership  atomic.Pointer[heartbeat.Membership]
 
-	reported map[string]bool // dead nodes that were already listed during their current outage
+	listedDuringOutage map[string]bool // dead nodes that were already listed during their current outage
 }
 
 // writeAttempt records the last write of the Lease. Repeating that write would only cause a conflict, so it is not
@@ -53,7 +53,7 @@ type writeAttempt struct {
 
 // NewPublisher returns the Publisher for a node. ready reports whether the API considers a node Ready.
 func NewPublisher(cfg Config, node string, ready func(node string) bool) *Publisher {
-	p := &Publisher{cfg: cfg, nodeName: node, isNodeReady: ready, state: newLeaseState(), reported: map[string]bool{}}
+	p := &Publisher{cfg: cfg, nodeName: node, isNodeReady: ready, state: newLeaseState(), listedDuringOutage: map[string]bool{}}
 	p.membership.Store(&heartbeat.Membership{})
 	return p
 }
@@ -84,7 +84,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		lease, listedSince := p.state.get()
 		wanted := p.desiredNodes(m, listedSince, now)
 		changed := p.state.changed
-		timer := nextAgeTimer(listedSince, now, objectionDelay, entryTTL)
+		timer := timerForNextAge(listedSince, now, removeLiveNodeDelay, entryTTL)
 		switch {
 		case listedSince == nil || slices.Equal(wanted, slices.Sorted(maps.Keys(listedSince))):
 			// The Lease has not been read yet, or is already correct.
@@ -129,18 +129,18 @@ func (p *Publisher) desiredNodes(
 		states[peer.NodeName] = peer.State
 	}
 
-	maps.DeleteFunc(p.reported, func(node string, _ bool) bool { return states[node] != model.PeerDead })
+	maps.DeleteFunc(p.listedDuringOutage, func(node string, _ bool) bool { return states[node] != model.PeerDead })
 	for node, listedAt := range listedSince {
 		state, known := states[node]
 		if state == model.PeerDead {
-			p.reported[node] = true
+			p.listedDuringOutage[node] = true
 		}
 
-		// Keep an entry until it expires. If this agent can reach the node, drop the entry after objectionDelay.
+		// Keep an entry until it expires. If this agent can reach the node, drop the entry after removeLiveNodeDelay.
 		reachable := known && state != model.PeerDead && state != model.PeerPartitioned &&
 			states[p.nodeName] != model.PeerPartitioned
 		age := now.Sub(listedAt)
-		if age < entryTTL && (!reachable || age < objectionDelay) {
+		if age < entryTTL && (!reachable || age < removeLiveNodeDelay) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -148,7 +148,7 @@ func (p *Publisher) desiredNodes(
 	// Add nodes only while this agent is healthy. After its own outage, live nodes look dead until it hears from them.
 	if states[p.nodeName] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
-			if state == model.PeerDead && !p.reported[node] && p.isNodeReady(node) {
+			if state == model.PeerDead && !p.listedDuringOutage[node] && p.isNodeReady(node) {
 				nodes = append(nodes, node)
 			}
 		}

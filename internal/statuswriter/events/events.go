@@ -68,7 +68,7 @@ type entry struct {
 	observer string
 	object   model.ConfigObject
 	dueAt    time.Time
-	retried  bool
+	isRetry  bool
 }
 
 // New returns a Recorder. It records nothing until Start is called.

@@ -49,7 +49,7 @@ func (r *Recorder) run(ctx context.Context) {
 		} else if ctx.Err() == nil {
 			r.cfg.Log.Warn("cannot send an Event; trying again", "object", e.object, "error", err)
 			r.mu.Lock()
-			e.retried = true
+			e.isRetry = true
 			r.enqueueLocked(e, retryDelay)
 			r.mu.Unlock()
 			sleep(ctx, retryDelay, nil) // the next object would probably fail too
@@ -72,7 +72,7 @@ func sleep(ctx context.Context, d time.Duration, woken <-chan struct{}) {
 
 // send records the Event for an entry, unless its object no longer exists.
 func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
-	if r.cfg.OnPersistentProblem != nil && !e.retried {
+	if r.cfg.OnPersistentProblem != nil && !e.isRetry {
 		r.cfg.OnPersistentProblem(e.object, e.Warning)
 	}
 

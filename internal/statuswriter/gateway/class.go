@@ -26,9 +26,9 @@ const forbiddenRetryDelay = time.Minute
 
 // classWriter creates the GatewayClass of this process, and writes the status and the finalizer of minato's classes.
 type classWriter struct {
-	cfg         Config
-	queue       *queue
-	kindMissing wake.Signal // signals that the GatewayClass CRD is not installed
+	cfg        Config
+	queue      *queue
+	crdMissing wake.Signal // signals that the GatewayClass CRD is not installed
 }
 
 // supportedFeatures returns the sorted names of all Gateway API features except the mesh features.
@@ -150,7 +150,7 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	_, err := w.classClient().Create(ctx, class, metav1.CreateOptions{FieldManager: fieldManager})
 	switch {
 	case apierrors.IsNotFound(err):
-		w.kindMissing.Notify() // the CRD is not installed; awaitClassKind retries once it is
+		w.crdMissing.Notify() // the CRD is not installed; createClassOnceCRDExists retries once it is
 	case apierrors.IsForbidden(err): // the RBAC manifests are older than the binary; package kube reports that
 		w.queue.AddAfter(ref, forbiddenRetryDelay)
 	case err != nil && !apierrors.IsAlreadyExists(err):
@@ -159,24 +159,24 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	return nil
 }
 
-// awaitClassKind retries creating the GatewayClass each time its missing CRD gets installed. It runs until ctx is
+// createClassOnceCRDExists retries creating the GatewayClass each time its missing CRD gets installed. It runs until ctx is
 // canceled.
-func (w *classWriter) awaitClassKind(ctx context.Context) {
+func (w *classWriter) createClassOnceCRDExists(ctx context.Context) {
 	ref := classRef(w.cfg.GatewayClass)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.kindMissing:
+		case <-w.crdMissing:
 			kube.WaitForKind(ctx, w.cfg.Client, resourceForKind(ref.Kind, gatewayv1.GroupVersion.Version))
 			w.queue.AddAfter(ref, coalesceDelay)
 		}
 	}
 }
 
-// confirmMissing returns an error unless the API itself says that a class does not exist. The snapshot may lack a class
+// confirmClassMissing returns an error unless the API itself says that a class does not exist. The snapshot may lack a class
 // that was only just created, and a Gateway must not lose its address because of that.
-func (w *classWriter) confirmMissing(ctx context.Context, class string) error {
+func (w *classWriter) confirmClassMissing(ctx context.Context, class string) error {
 	_, err := w.classClient().Get(ctx, class, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):

@@ -14,8 +14,8 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-// maxEndpoints is the API's limit for one EndpointSlice.
-const maxEndpoints = 1000
+// maxEndpointsPerSlice is the API's limit for one EndpointSlice.
+const maxEndpointsPerSlice = 1000
 
 // desiredSlices returns the EndpointSlices that the Service of a Gateway should have. Each port has its own slices, so
 // adding or removing a port never moves the endpoints of another port.
@@ -35,7 +35,7 @@ func (sr *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 		}
 
 		for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
-			chunks := slices.Chunk(sr.proxyEndpoints(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpoints)
+			chunks := slices.Chunk(sr.proxyEndpoints(s, have, p, family == discoveryv1.AddressTypeIPv6), maxEndpointsPerSlice)
 			for i, endpoints := range slices.Collect(chunks) {
 				slice := addSlice(fmt.Sprintf("%s-%s-%d", p.Name(), strings.ToLower(string(family)), i), family)
 				slice.Endpoints = endpoints

@@ -16,11 +16,11 @@ import (
 // maxAddresses is the API's limit for status.addresses.
 const maxAddresses = 16
 
-// exhaustedRetryDelay is how long a Gateway waits before it looks for a free target port again.
-const exhaustedRetryDelay = 10 * time.Second
+// noTargetPortRetryDelay is how long a Gateway waits before it looks for a free target port again.
+const noTargetPortRetryDelay = 10 * time.Second
 
-// listenerOwner is a Gateway or a ListenerSet with the status that it should have.
-type listenerOwner struct {
+// desiredStatus is a Gateway or a ListenerSet with the status that it should have.
+type desiredStatus struct {
 	model.ObjectMeta
 	want model.ReportedStatus
 }
@@ -48,14 +48,14 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, name m
 	}
 
 	ready := w.services.evaluateReadiness(s, g, state)
-	if state.targetsExhausted {
-		ready.recheckDelay = exhaustedRetryDelay
+	if state.targetPortsExhausted {
+		ready.recheckDelay = noTargetPortRetryDelay
 	}
 	if ready.recheckDelay > 0 {
 		w.gatewayQueue.AddAfter(g.Ref, ready.recheckDelay)
 	}
 
-	owner := newListenerOwner(api, g.ObjectMeta, g.Conditions, ready.gateway, g.Listeners, ready)
+	owner := newDesiredStatus(api, g.ObjectMeta, g.Conditions, ready.gatewayCondition, g.Listeners, ready)
 	owner.want.Addresses = ready.addresses
 	state.listenerSets = g.ListenerSets
 	for _, set := range g.ListenerSets {
@@ -63,9 +63,9 @@ func (w *Writer) reconcileGateway(ctx context.Context, s *model.Snapshot, name m
 			owner.want.AttachedListenerSets++
 		}
 		w.enqueueListenerSet(api,
-			newListenerOwner(api, set.ObjectMeta, set.Conditions, ready.listenerSetCondition(set), set.Listeners, ready))
+			newDesiredStatus(api, set.ObjectMeta, set.Conditions, ready.listenerSetCondition(set), set.Listeners, ready))
 	}
-	return errors.Join(serviceErr, w.writeOwnerStatus(ctx, w.gatewayQueue, api, owner))
+	return errors.Join(serviceErr, w.writeDesiredStatus(ctx, w.gatewayQueue, api, owner))
 }
 
 // releaseGateway cleans up after a Gateway that was deleted, recreated or is no longer served by this process. It frees
@@ -95,7 +95,7 @@ func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.
 	}
 
 	if state != nil {
-		w.services.recordTargets(state, nil)
+		w.services.recordTargetPorts(state, nil)
 		delete(w.services.states, n)
 	}
 
@@ -112,27 +112,27 @@ func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.
 
 // withdrawnStatus returns the status of a Gateway or ListenerSet that no controller serves any more. Accepted gets the
 // same reason and message as Programmed.
-func withdrawnStatus(o model.ObjectMeta, programmed model.Condition) *listenerOwner {
+func withdrawnStatus(o model.ObjectMeta, programmed model.Condition) *desiredStatus {
 	accepted := programmed
 	accepted.Type = model.Accepted
-	return &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: model.Conditions{accepted, programmed}}}
+	return &desiredStatus{ObjectMeta: o, want: model.ReportedStatus{Conditions: model.Conditions{accepted, programmed}}}
 }
 
 // withdrawStatus resets the status of a Gateway whose class does not exist, because no other controller will overwrite
 // it.
 func (w *Writer) withdrawStatus(ctx context.Context, api *model.GatewayAPI, g *model.Gateway) error {
-	if err := w.classes.confirmMissing(ctx, g.Class); err != nil {
+	if err := w.classes.confirmClassMissing(ctx, g.Class); err != nil {
 		return err
 	}
 	pending := notProgrammed(gatewayv1.GatewayReasonPending, "there is no GatewayClass %s", g.Class)
-	return w.writeOwnerStatus(ctx, w.gatewayQueue, api, withdrawnStatus(g.ObjectMeta, pending))
+	return w.writeDesiredStatus(ctx, w.gatewayQueue, api, withdrawnStatus(g.ObjectMeta, pending))
 }
 
-// newListenerOwner builds the desired status of a Gateway or ListenerSet. It adds a Programmed condition to the object
+// newDesiredStatus builds the desired status of a Gateway or ListenerSet. It adds a Programmed condition to the object
 // and to each listener that does not have one yet.
-func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions,
+func newDesiredStatus(api *model.GatewayAPI, o model.ObjectMeta, conditions model.Conditions,
 	programmed model.Condition,
-	listeners []*model.Listener, r *readiness) *listenerOwner {
+	listeners []*model.Listener, r *readiness) *desiredStatus {
 	withProgrammed := func(all model.Conditions, programmed model.Condition) model.Conditions {
 		if _, decided := all.Get(model.Programmed); decided {
 			return all
@@ -141,7 +141,7 @@ func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions mode
 		return append(slices.Clip(all), programmed)
 	}
 
-	owner := &listenerOwner{ObjectMeta: o, want: model.ReportedStatus{Conditions: withProgrammed(conditions, programmed)}}
+	owner := &desiredStatus{ObjectMeta: o, want: model.ReportedStatus{Conditions: withProgrammed(conditions, programmed)}}
 	for _, l := range listeners {
 		attached, _ := api.AttachedRoutes.Get(l.Ref)
 		owner.want.Listeners = append(owner.want.Listeners, model.ReportedListener{
@@ -156,42 +156,42 @@ func newListenerOwner(api *model.GatewayAPI, o model.ObjectMeta, conditions mode
 
 // enqueueListenerSet schedules the status update of a ListenerSet. It uses the bulk queue, because a Gateway can have
 // thousands of ListenerSets.
-func (w *Writer) enqueueListenerSet(api *model.GatewayAPI, set *listenerOwner) {
+func (w *Writer) enqueueListenerSet(api *model.GatewayAPI, set *desiredStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	if set.isUpToDate(api) {
-		delete(w.pendingSets, set.Ref)
+		delete(w.pendingListenerSets, set.Ref)
 		return
 	}
 
-	w.pendingSets[set.Ref] = set
+	w.pendingListenerSets[set.Ref] = set
 	w.bulkQueue.Add(set.Ref)
 }
 
 // reconcileListenerSet writes the status that enqueueListenerSet has stored for a ListenerSet.
 func (w *Writer) reconcileListenerSet(ctx context.Context, api *model.GatewayAPI, ref model.ObjectRef) error {
 	w.mu.Lock()
-	set := w.pendingSets[ref]
+	set := w.pendingListenerSets[ref]
 	w.mu.Unlock()
 
 	if set == nil {
 		return nil
 	}
 
-	err := w.writeOwnerStatus(ctx, w.bulkQueue, api, set)
+	err := w.writeDesiredStatus(ctx, w.bulkQueue, api, set)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	// Keep the entry if enqueueListenerSet has stored a newer status during the write.
-	if err == nil && w.pendingSets[ref] == set {
-		delete(w.pendingSets, ref)
+	if err == nil && w.pendingListenerSets[ref] == set {
+		delete(w.pendingListenerSets, ref)
 	}
 	return err
 }
 
 // isUpToDate reports whether the status in the snapshot needs no write.
-func (o *listenerOwner) isUpToDate(api *model.GatewayAPI) bool {
+func (o *desiredStatus) isUpToDate(api *model.GatewayAPI) bool {
 	have, _ := api.Reported.Get(o.Ref)
 	if have == nil {
 		return true
@@ -207,8 +207,8 @@ func (o *listenerOwner) isUpToDate(api *model.GatewayAPI) bool {
 		slices.EqualFunc(have.Listeners, o.want.Listeners, sameListener)
 }
 
-// writeOwnerStatus patches the status of a Gateway or ListenerSet, unless it is up to date.
-func (w *Writer) writeOwnerStatus(ctx context.Context, q *queue, api *model.GatewayAPI, owner *listenerOwner) error {
+// writeDesiredStatus patches the status of a Gateway or ListenerSet, unless it is up to date.
+func (w *Writer) writeDesiredStatus(ctx context.Context, q *queue, api *model.GatewayAPI, owner *desiredStatus) error {
 	if owner.isUpToDate(api) {
 		return nil
 	}

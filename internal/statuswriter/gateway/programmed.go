@@ -19,11 +19,11 @@ const addressAssignmentTimeout = 5 * time.Second
 
 // readiness holds the Programmed conditions of a Gateway and of its ports.
 type readiness struct {
-	addresses    []string                       // IP addresses, then host names
-	address      model.Condition                // whether the Gateway has its addresses
-	ports        map[model.Port]model.Condition // by protocol and number
-	gateway      model.Condition                // the result for the whole Gateway
-	recheckDelay time.Duration                  // when to evaluate again even if nothing changes; 0 means never
+	addresses        []string                       // IP addresses, then host names
+	addressCondition model.Condition                // whether the Gateway has its addresses
+	portConditions   map[model.Port]model.Condition // by protocol and number
+	gatewayCondition model.Condition                // the result for the whole Gateway
+	recheckDelay     time.Duration                  // when to evaluate again even if nothing changes; 0 means never
 }
 
 func programmed() model.Condition {
@@ -42,23 +42,23 @@ func (sr *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gatew
 		svc = &model.Service{Name: model.GatewayService(g.Ref.ObjectName)}
 	}
 
-	r := &readiness{ports: map[model.Port]model.Condition{}}
-	r.address = sr.checkAddresses(s, g, state, svc, r)
-	r.gateway = r.address
+	r := &readiness{portConditions: map[model.Port]model.Condition{}}
+	r.addressCondition = sr.checkAddresses(s, g, state, svc, r)
+	r.gatewayCondition = r.addressCondition
 	for _, p := range state.ports {
 		c := sr.checkPort(s, state, svc, p)
-		r.ports[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
+		r.portConditions[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
 		// The Gateway reports the first failure, except that a lack of target ports (NoResources) overrides it.
-		if r.gateway.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
-			r.gateway = c
+		if r.gatewayCondition.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
+			r.gatewayCondition = c
 		}
 	}
 
 	switch {
 	case len(state.ports) == 0:
-		r.gateway = notProgrammed(gatewayv1.GatewayReasonInvalid, "it has no valid listener")
+		r.gatewayCondition = notProgrammed(gatewayv1.GatewayReasonInvalid, "it has no valid listener")
 	case state.problem != "":
-		r.gateway = notProgrammed(gatewayv1.GatewayReasonNoResources, "%s", state.problem)
+		r.gatewayCondition = notProgrammed(gatewayv1.GatewayReasonNoResources, "%s", state.problem)
 	}
 	return r
 }
@@ -124,10 +124,10 @@ func (sr *serviceReconciler) checkPort(
 	case !p.Proxied && !sr.cfg.serviceProxyRuns(s):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d/%s needs minato's proxy component on the nodes, "+
 			"which does not run; another service proxy cannot forward TCPRoutes and UDPRoutes", p.Number, p.Protocol)
-	case lacksTarget(p) && state.targetsExhausted:
+	case lacksTargetPort(p) && state.targetPortsExhausted:
 		return notProgrammed(gatewayv1.GatewayReasonNoResources, "port %d needs one of the proxies' ports %d to %d, and "+
 			"other Gateways use all of them", p.Number, model.FirstGatewayTargetPort, model.LastGatewayTargetPort)
-	case !inService, !p.Proxied && len(p.Shares) > 0 && !hasSharesForPort(svc, p):
+	case !inService, !p.Proxied && len(p.Shares) > 0 && !hasBackendWeights(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "port %d is not yet in Service %s", p.Number, svc.Name)
 	case p.Proxied && !sr.hasReadyProxy(svc, p):
 		return notProgrammed(gatewayv1.GatewayReasonPending, "no proxy is ready for port %d", p.Number)
@@ -135,9 +135,9 @@ func (sr *serviceReconciler) checkPort(
 	return programmed()
 }
 
-// hasSharesForPort reports whether the EndpointSlices of a Service record backend shares for a port. Outdated shares
+// hasBackendWeights reports whether the EndpointSlices of a Service record backend shares for a port. Outdated shares
 // count too, so that editing a route does not change the status of its Gateway.
-func hasSharesForPort(svc *model.Service, p model.GatewayPort) bool {
+func hasBackendWeights(svc *model.Service, p model.GatewayPort) bool {
 	return slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool {
 		return strings.Contains(s.Shares, `"`+p.Name()+`"`)
 	})
@@ -163,14 +163,14 @@ func (sr *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPo
 // listenerCondition returns the Programmed condition of a listener. If it is false, the API allows only the reasons
 // Invalid and Pending.
 func (r *readiness) listenerCondition(l *model.Listener) model.Condition {
-	c, open := r.ports[model.Port{Protocol: l.Protocol.Transport(), Port: l.Port}]
+	c, open := r.portConditions[model.Port{Protocol: l.Protocol.Transport(), Port: l.Port}]
 	if !l.Valid || !open {
 		return notProgrammed(gatewayv1.GatewayReasonInvalid, "the listener or its Gateway is not valid")
 	}
 
 	// A working port is not enough: the Gateway must also have its address.
 	if c.True {
-		c = r.address
+		c = r.addressCondition
 	}
 	if !c.True {
 		c.Reason = string(gatewayv1.ListenerReasonPending)

@@ -29,8 +29,8 @@ const (
 	managedByLabel = model.ManagedByLabel
 	// These annotations list the label and annotation keys that were set for the Gateway, so that they can be removed
 	// later.
-	labelsAnnotation      = "minato.io/gateway-labels"
-	annotationsAnnotation = "minato.io/gateway-annotations"
+	labelKeysAnnotation      = "minato.io/gateway-labels"
+	annotationKeysAnnotation = "minato.io/gateway-annotations"
 
 	addressesAnnotation = "metallb.io/loadBalancerIPs"
 )
@@ -54,12 +54,12 @@ func newServiceReconciler(cfg Config, limit flowcontrol.RateLimiter) *serviceRec
 
 // serviceState is what the writer remembers about the Service of one Gateway between reconciles.
 type serviceState struct {
-	gatewayUID        string
-	ports             []model.GatewayPort // with the target ports that the Service has now
-	targetsByPortName map[string]uint16   // the Service's target ports; nil if unknown
-	writtenAt         time.Time           // when the Service was last written
-	problem           string              // why the Service cannot reach its desired state
-	targetsExhausted  bool                // a port got no target port, because none was free
+	gatewayUID           string
+	ports                []model.GatewayPort // with the target ports that the Service has now
+	targetsByPortName    map[string]uint16   // the Service's target ports; nil if unknown
+	writtenAt            time.Time           // when the Service was last written
+	problem              string              // why the Service cannot reach its desired state
+	targetPortsExhausted bool                // a port got no target port, because none was free
 	// writeFailure is the first error in a series of failed writes. Later errors are not shown, because each change of the
 	// Gateway's status would trigger another write at once.
 	writeFailure model.Condition
@@ -75,14 +75,14 @@ func (sr *serviceReconciler) reconcile(
 
 	state.ports = slices.Clone(g.Ports)
 	state.problem = ""
-	state.targetsExhausted = false
+	state.targetPortsExhausted = false
 	previousFailure := state.writeFailure
 	state.writeFailure = model.Condition{}
 
 	switch {
 	case have != nil && isForeignService(have, g):
 		state.problem = nameTakenMessage(name)
-		sr.recordTargets(state, nil)
+		sr.recordTargetPorts(state, nil)
 		return sr.writer.WriteSlices(ctx, have, nil)
 	case g.IsInternal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
 		// The chart's admission policy does not let minato remove externalIPs.
@@ -95,12 +95,12 @@ func (sr *serviceReconciler) reconcile(
 		// Keep the Service with its address and the user's additions, but remove its endpoints.
 		return sr.writer.WriteSlices(ctx, have, nil)
 	default:
-		sr.recordTargets(state, nil)
+		sr.recordTargetPorts(state, nil)
 		return sr.deleteService(ctx, have, name, g.UID)
 	}
 
 	if have != nil && isServiceUpToDate(have, g) {
-		sr.recordTargets(state, targetPortsByName(have))
+		sr.recordTargetPorts(state, targetPortsByName(have))
 	} else if err := sr.writeService(ctx, s, g, state); err != nil {
 		if !proxyservice.IsWriteConflict(err) {
 			state.recordWriteFailure(g, previousFailure, err)
@@ -172,7 +172,7 @@ func isExternalIP(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 // hasGatewayLabels reports whether labels mark a Service as created by minato for this Gateway. If such a Service has
 // no owner, it was restored from a backup, and the Gateway adopts it.
 func hasGatewayLabels(g *model.Gateway, labels map[string]string) bool {
-	return labels[managedByLabel] == fieldManager && labels[gatewayv1.GatewayNameLabelKey] == labelValue(g.Ref.Name)
+	return labels[managedByLabel] == fieldManager && labels[gatewayv1.GatewayNameLabelKey] == shortenForLabel(g.Ref.Name)
 }
 
 func nameTakenMessage(n model.ServiceName) string {
@@ -181,7 +181,7 @@ func nameTakenMessage(n model.ServiceName) string {
 
 // isServiceUpToDate reports whether applyGatewayToService would leave a Service unchanged.
 func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
-	if slices.ContainsFunc(g.Ports, lacksTarget) {
+	if slices.ContainsFunc(g.Ports, lacksTargetPort) {
 		return false
 	}
 
@@ -208,7 +208,7 @@ func isServiceUpToDate(have *model.Service, g *model.Gateway) bool {
 		slices.EqualFunc(have.Ports, want.Ports, samePort)
 }
 
-func lacksTarget(p model.GatewayPort) bool { return p.Proxied && p.TargetPort == 0 }
+func lacksTargetPort(p model.GatewayPort) bool { return p.Proxied && p.TargetPort == 0 }
 
 // writeService assigns target ports and creates or updates the Service of a Gateway.
 func (sr *serviceReconciler) writeService(
@@ -228,12 +228,12 @@ func (sr *serviceReconciler) writeService(
 			return false
 		}
 
-		sr.assignTargets(s, g, state, targetPortsByName(&live.Service))
+		sr.assignTargetPorts(s, g, state, targetPortsByName(&live.Service))
 		if svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 			restoreLoadBalancerFields(&svc.Spec, &initial.Spec)
 		}
 
-		applyGatewayToService(svc, g, slices.DeleteFunc(slices.Clone(state.ports), lacksTarget))
+		applyGatewayToService(svc, g, slices.DeleteFunc(slices.Clone(state.ports), lacksTargetPort))
 		if len(svc.Spec.Ports) == 0 { // no target is free, and a Service needs a port
 			return false
 		}
@@ -246,7 +246,7 @@ func (sr *serviceReconciler) writeService(
 	}
 
 	if err == nil && desired != nil {
-		sr.recordTargets(state, targetPortsByName(&source.ConvertService(desired).Service))
+		sr.recordTargetPorts(state, targetPortsByName(&source.ConvertService(desired).Service))
 	}
 	return err
 }
@@ -331,19 +331,19 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 	delete(annotations, rangesKey)
 	if len(g.SourceRanges) > 0 && !g.IsInternal() {
 		annotations[rangesKey] = strings.Join(model.Strings(g.SourceRanges), ",")
-		svc.Spec.LoadBalancerSourceRanges = model.Strings(coverAllFamilies(g.SourceRanges, svc.Spec.ClusterIPs))
-	} else if slices.Contains(strings.Split(svc.Annotations[annotationsAnnotation], ","), rangesKey) {
+		svc.Spec.LoadBalancerSourceRanges = model.Strings(denyFamiliesWithoutRange(g.SourceRanges, svc.Spec.ClusterIPs))
+	} else if slices.Contains(strings.Split(svc.Annotations[annotationKeysAnnotation], ","), rangesKey) {
 		svc.Spec.LoadBalancerSourceRanges = nil
 	}
 
 	// Store the keys set here in two annotations, so that the next call can remove the outdated ones.
 	maps.Copy(labels, gatewayLabels(g))
 	joinKeys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
-	oldLabels := svc.Annotations[labelsAnnotation]
-	oldAnnotations := svc.Annotations[annotationsAnnotation]
+	oldLabels := svc.Annotations[labelKeysAnnotation]
+	oldAnnotations := svc.Annotations[annotationKeysAnnotation]
 	annotationKeys := joinKeys(annotations) // before the two lists are added
-	annotations[labelsAnnotation] = joinKeys(labels)
-	annotations[annotationsAnnotation] = annotationKeys
+	annotations[labelKeysAnnotation] = joinKeys(labels)
+	annotations[annotationKeysAnnotation] = annotationKeys
 
 	svc.Labels = replaceKeys(svc.Labels, oldLabels, labels)
 	svc.Annotations = replaceKeys(svc.Annotations, oldAnnotations, annotations)
@@ -402,9 +402,9 @@ func convertToClusterIP(svc *corev1.Service) {
 	}
 }
 
-// coverAllFamilies adds a source range that matches no client for each IP family of the Service that has no range.
+// denyFamiliesWithoutRange adds a source range that matches no client for each IP family of the Service that has no range.
 // Otherwise that family would be open to everyone.
-func coverAllFamilies(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
+func denyFamiliesWithoutRange(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
 	for _, ip := range clusterIPs {
 		matchesNoClient := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
 		if strings.Contains(ip, ":") {
@@ -433,13 +433,13 @@ func replaceKeys(have map[string]string, oldKeys string, want map[string]string)
 func gatewayLabels(g *model.Gateway) map[string]string {
 	return map[string]string{
 		managedByLabel:                     fieldManager,
-		gatewayv1.GatewayNameLabelKey:      labelValue(g.Ref.Name),
-		gatewayv1.GatewayClassNameLabelKey: labelValue(g.Class),
+		gatewayv1.GatewayNameLabelKey:      shortenForLabel(g.Ref.Name),
+		gatewayv1.GatewayClassNameLabelKey: shortenForLabel(g.Class),
 	}
 }
 
-// labelValue shortens a name that is too long for a label. The last 9 characters become a dash and the name's checksum.
-func labelValue(name string) string {
+// shortenForLabel shortens a name that is too long for a label. The last 9 characters become a dash and the name's checksum.
+func shortenForLabel(name string) string {
 	if len(name) <= validation.LabelValueMaxLength {
 		return name
 	}

@@ -117,15 +117,15 @@ func (ps *parentStatuses) isUpToDate(have []model.ReportedParent) bool {
 	return len(have) >= ps.maxEntries() || !slices.Contains(found, false)
 }
 
-// apiEntry is an entry of status.parents or status.ancestors.
-type apiEntry struct {
-	Parent     apiParent          `json:"parentRef,omitzero"`
-	Ancestor   apiParent          `json:"ancestorRef,omitzero"`
+// parentStatusEntry is an entry of status.parents or status.ancestors.
+type parentStatusEntry struct {
+	Parent     parentReference    `json:"parentRef,omitzero"`
+	Ancestor   parentReference    `json:"ancestorRef,omitzero"`
 	Controller string             `json:"controllerName"`
 	Conditions []metav1.Condition `json:"conditions"`
 }
 
-type apiParent struct {
+type parentReference struct {
 	Group     string `json:"group"`
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace,omitempty"`
@@ -140,7 +140,7 @@ func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, erro
 	merged := clearedList(have)
 	found := make([]bool, len(ps.want))
 	for _, rawEntry := range have {
-		var entry apiEntry
+		var entry parentStatusEntry
 		if err := json.Unmarshal(rawEntry, &entry); err != nil {
 			return nil, fmt.Errorf("decode the status: %w", err)
 		}
@@ -180,10 +180,10 @@ func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, erro
 }
 
 func (ps *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Condition) json.RawMessage {
-	entry := apiEntry{
+	entry := parentStatusEntry{
 		Controller: model.GatewayController,
 		Conditions: conditions,
-		Parent: apiParent{
+		Parent: parentReference{
 			Group:     p.Group,
 			Kind:      p.Kind,
 			Namespace: p.Namespace,
@@ -194,7 +194,7 @@ func (ps *parentStatuses) encodeEntry(p model.ParentRef, conditions []metav1.Con
 	}
 	if ps.Ref.Kind == model.KindBackendTLSPolicy {
 		entry.Ancestor = entry.Parent
-		entry.Parent = apiParent{}
+		entry.Parent = parentReference{}
 	}
 
 	text, _ := json.Marshal(entry) // cannot fail: only strings, numbers and times

@@ -68,15 +68,15 @@ func TestAGatewayWithoutAFreeTargetSaysSo(t *testing.T) {
 	})
 	g := &model.Gateway{ObjectMeta: model.ObjectMeta{Ref: gatewayRef(name("late"))}}
 	late.ports = []model.GatewayPort{{Number: 80, Protocol: model.TCP, Proxied: true}}
-	w.assignTargets(s, g, late, nil)
-	if c := w.evaluateReadiness(s, g, late).gateway; c.True || c.Reason != "NoResources" {
+	w.assignTargetPorts(s, g, late, nil)
+	if c := w.evaluateReadiness(s, g, late).gatewayCondition; c.True || c.Reason != "NoResources" {
 		t.Errorf("got %s", c)
 	}
 	for _, port := range []uint16{28500, 28100} {
 		delete(greedy.targetsByPortName, fmt.Sprint(port))
 		w.targetPorts.free(port)
 	}
-	if w.assignTargets(s, g, late, nil); late.ports[0].TargetPort != 28500 || late.targetsExhausted {
+	if w.assignTargetPorts(s, g, late, nil); late.ports[0].TargetPort != 28500 || late.targetPortsExhausted {
 		t.Errorf("it gets %d, want the port that was freed first", late.ports[0].TargetPort)
 	}
 }
@@ -95,7 +95,7 @@ func TestAContestedTargetStaysWithTheGatewayThatHadItFirst(t *testing.T) {
 	w.states[name("first")].targetsByPortName = live
 	for n, want := range map[string]uint16{"first": 28000, "second": 28001} {
 		f := w.states[name(n)]
-		if w.assignTargets(s, s.GatewayAPI.Gateway(name(n)), f, live); f.ports[0].TargetPort != want {
+		if w.assignTargetPorts(s, s.GatewayAPI.Gateway(name(n)), f, live); f.ports[0].TargetPort != want {
 			t.Errorf("%s gets %d, want %d", n, f.ports[0].TargetPort, want)
 		}
 	}

@@ -12,13 +12,13 @@ const targetPortCount = model.LastGatewayTargetPort - model.FirstGatewayTargetPo
 // targetPortAllocator chooses the proxy ports to which Gateway Services send their traffic. It reuses a freed port as
 // late as possible, because a lagging node may still send the previous Gateway's clients there.
 type targetPortAllocator struct {
-	clock   uint64                  // counts the calls to free
-	freedAt [targetPortCount]uint64 // the clock when each port was freed; 0 if this process never freed it
+	freeCount uint64                  // counts the calls to free
+	freedAt   [targetPortCount]uint64 // the clock when each port was freed; 0 if this process never freed it
 }
 
 func (t *targetPortAllocator) free(port uint16) {
-	t.clock++
-	t.freedAt[port-model.FirstGatewayTargetPort] = t.clock
+	t.freeCount++
+	t.freedAt[port-model.FirstGatewayTargetPort] = t.freeCount
 }
 
 // choose returns the unused port that has been free the longest, or 0 if all are used. The search starts after the
@@ -56,8 +56,8 @@ func targetPortsByName(svc *model.Service) map[string]uint16 {
 	return byName
 }
 
-// recordTargets stores the current target ports of a Gateway's Service, and frees the ports that it no longer uses.
-func (sr *serviceReconciler) recordTargets(state *serviceState, byName map[string]uint16) {
+// recordTargetPorts stores the current target ports of a Gateway's Service, and frees the ports that it no longer uses.
+func (sr *serviceReconciler) recordTargetPorts(state *serviceState, byName map[string]uint16) {
 	for name, port := range state.targetsByPortName {
 		if byName[name] != port {
 			sr.targetPorts.free(port)
@@ -66,12 +66,12 @@ func (sr *serviceReconciler) recordTargets(state *serviceState, byName map[strin
 	state.targetsByPortName = byName
 }
 
-// targetsOfOtherGateways returns the target ports that all Gateways except self use, including Gateways of other
+// targetPortsOfOtherGateways returns the target ports that all Gateways except self use, including Gateways of other
 // classes. recorded is the subset that this process has recorded itself.
 //
 // The records take precedence over the snapshot. The snapshot lacks the latest writes, and may contain someone else's
 // edit that will be reverted.
-func (sr *serviceReconciler) targetsOfOtherGateways(
+func (sr *serviceReconciler) targetPortsOfOtherGateways(
 	s *model.Snapshot, self model.ObjectName,
 ) (used, recorded map[uint16]bool) {
 	used, recorded = map[uint16]bool{}, map[uint16]bool{}
@@ -94,13 +94,13 @@ func (sr *serviceReconciler) targetsOfOtherGateways(
 	return used, recorded
 }
 
-// assignTargets gives each proxied port a target port. It prefers the one in the live Service, then the one recorded
+// assignTargetPorts gives each proxied port a target port. It prefers the one in the live Service, then the one recorded
 // earlier, then a new one. In a conflict, the Gateway that had the port first keeps it. TargetPort stays 0 if no port
 // is free.
-func (sr *serviceReconciler) assignTargets(
+func (sr *serviceReconciler) assignTargetPorts(
 	s *model.Snapshot, g *model.Gateway, state *serviceState, live map[string]uint16,
 ) {
-	used, recorded := sr.targetsOfOtherGateways(s, g.Ref.ObjectName)
+	used, recorded := sr.targetPortsOfOtherGateways(s, g.Ref.ObjectName)
 
 	// A port keeps its live target if that is also its recorded one, and is not recorded for another Gateway. This holds
 	// even if the snapshot shows the target in another Gateway's Service.
@@ -134,5 +134,5 @@ func (sr *serviceReconciler) assignTargets(
 	}
 
 	assign(func(string) uint16 { return sr.targetPorts.choose(used) })
-	state.targetsExhausted = slices.ContainsFunc(state.ports, lacksTarget)
+	state.targetPortsExhausted = slices.ContainsFunc(state.ports, lacksTargetPort)
 }

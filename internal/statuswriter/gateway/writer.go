@@ -60,17 +60,17 @@ type Writer struct {
 	lastSnapshot    *model.Snapshot
 	gatewayByObject map[model.ObjectRef]model.ObjectName // maps Gateway Services and ListenerSets to their Gateway
 
-	mu          sync.Mutex
-	pendingSets map[model.ObjectRef]*listenerOwner // the desired status of the ListenerSets in bulkQueue
+	mu                  sync.Mutex
+	pendingListenerSets map[model.ObjectRef]*desiredStatus // the desired status of the ListenerSets in bulkQueue
 }
 
 // New returns a Writer. It does nothing until Run is called.
 func New(cfg Config) *Writer {
 	return &Writer{
-		cfg:             cfg,
-		lastSnapshot:    model.EmptySnapshot(),
-		gatewayByObject: map[model.ObjectRef]model.ObjectName{},
-		pendingSets:     map[model.ObjectRef]*listenerOwner{},
+		cfg:                 cfg,
+		lastSnapshot:        model.EmptySnapshot(),
+		gatewayByObject:     map[model.ObjectRef]model.ObjectName{},
+		pendingListenerSets: map[model.ObjectRef]*desiredStatus{},
 	}
 }
 
@@ -78,7 +78,7 @@ func New(cfg Config) *Writer {
 func (w *Writer) Run(ctx context.Context) error {
 	w.gatewayQueue = newQueue("gateways", w.cfg.API)
 	w.bulkQueue = newQueue("routes", w.cfg.API)
-	w.classes = &classWriter{cfg: w.cfg, queue: w.gatewayQueue, kindMissing: wake.New()}
+	w.classes = &classWriter{cfg: w.cfg, queue: w.gatewayQueue, crdMissing: wake.New()}
 	w.services = newServiceReconciler(w.cfg, w.gatewayQueue.limiter)
 
 	var workers sync.WaitGroup
@@ -86,14 +86,14 @@ func (w *Writer) Run(ctx context.Context) error {
 
 	workers.Go(func() { w.gatewayQueue.run(ctx, 1, w.reconcile) })
 	workers.Go(func() { w.bulkQueue.run(ctx, bulkWorkers, w.reconcile) })
-	workers.Go(func() { w.classes.awaitClassKind(ctx) })
+	workers.Go(func() { w.classes.createClassOnceCRDExists(ctx) })
 	workers.Go(func() {
 		for {
 			select {
 			case <-ctx.Done():
 				return
 			case <-w.cfg.Changed:
-				w.enqueueServed(w.cfg.Source.Current())
+				w.enqueueServedGateways(w.cfg.Source.Current())
 			}
 		}
 	})
@@ -158,12 +158,12 @@ func (w *Writer) enqueueGateways(s *model.Snapshot) {
 	}
 
 	if affectsAll {
-		w.enqueueServed(s)
+		w.enqueueServedGateways(s)
 	}
 }
 
-// enqueueServed queues all Gateways that this process serves, once the initial sync has finished.
-func (w *Writer) enqueueServed(s *model.Snapshot) {
+// enqueueServedGateways queues all Gateways that this process serves, once the initial sync has finished.
+func (w *Writer) enqueueServedGateways(s *model.Snapshot) {
 	for n, g := range s.GatewayAPI.Gateways.All() {
 		if g.Served && s.Complete && s.GatewayAPI.Synced {
 			w.gatewayQueue.Add(gatewayRef(n))

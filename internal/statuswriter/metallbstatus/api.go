@@ -28,7 +28,7 @@ func (kw *kindWriter) resourceClient() dynamic.ResourceInterface {
 
 // forEachObject calls yield for every object that minato or MetalLB has written.
 func (kw *kindWriter) forEachObject(ctx context.Context, yield func(statusObject)) error {
-	options := metav1.ListOptions{LabelSelector: nameLabel, Limit: pageSize}
+	options := metav1.ListOptions{LabelSelector: serviceNameLabel, Limit: pageSize}
 	for {
 		timeoutCtx, cancel := context.WithTimeout(ctx, requestTimeout)
 		page, err := kw.resourceClient().List(timeoutCtx, options)

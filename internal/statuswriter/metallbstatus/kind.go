@@ -16,14 +16,14 @@ import (
 
 // The labels by which users, and MetalLB, select the objects.
 const (
-	nodeLabel      = "metallb.io/node"
-	nameLabel      = "metallb.io/service-name"
-	namespaceLabel = "metallb.io/service-namespace"
+	nodeLabel             = "metallb.io/node"
+	serviceNameLabel      = "metallb.io/service-name"
+	serviceNamespaceLabel = "metallb.io/service-namespace"
 )
 
 // statusKind describes one of the two kinds that this package writes: ServiceL2Status or ServiceBGPStatus.
 type statusKind struct {
-	name, plural, prefix string
+	name, plural, namePrefix string
 	// appliesToAddress reports whether an announced address gets objects of this kind.
 	appliesToAddress func(*announce.Announcement) bool
 	// appliesToPool reports whether the addresses of a pool can get objects of this kind.
@@ -36,7 +36,7 @@ func layer2Kind() statusKind {
 	return statusKind{
 		name:             "ServiceL2Status",
 		plural:           "servicel2statuses",
-		prefix:           "l2-",
+		namePrefix:       "l2-",
 		appliesToAddress: func(a *announce.Announcement) bool { return a.Node != "" },
 		appliesToPool:    func(p model.Pool) bool { return !p.IsBGPOnly() },
 		announcingNodes:  layer2Announcers,
@@ -47,7 +47,7 @@ func bgpKind() statusKind {
 	return statusKind{
 		name:             "ServiceBGPStatus",
 		plural:           "servicebgpstatuses",
-		prefix:           "bgp-",
+		namePrefix:       "bgp-",
 		appliesToAddress: (*announce.Announcement).UsesBGP,
 		appliesToPool:    func(p model.Pool) bool { return len(p.BGP) > 0 },
 		announcingNodes:  bgpAdvertisers,
@@ -111,7 +111,7 @@ func (k statusKind) announcementsOf(svc *model.Service, plan *announce.Plan) (an
 // never create duplicates.
 func (k statusKind) objectName(service model.ServiceName, node string) string {
 	sum := sha256.Sum256([]byte(service.String() + "/" + node))
-	return k.prefix + hex.EncodeToString(sum[:10])
+	return k.namePrefix + hex.EncodeToString(sum[:10])
 }
 
 // statusObject is a ServiceL2Status or a ServiceBGPStatus.
@@ -145,7 +145,7 @@ func (k statusKind) newObject(service model.ServiceName, node string, details []
 		Status: objectStatus{Node: node, ServiceName: service.Name, ServiceNamespace: service.Namespace},
 		Metadata: metadata{
 			Name:   k.objectName(service, node),
-			Labels: map[string]string{nameLabel: service.Name, namespaceLabel: service.Namespace},
+			Labels: map[string]string{serviceNameLabel: service.Name, serviceNamespaceLabel: service.Namespace},
 		},
 	}
 	if len(node) <= validation.LabelValueMaxLength { // node names can be too long for a label

@@ -28,17 +28,17 @@ type kindWriter struct {
 	staleNames       []string                            // objects to delete that are not in objectsByService
 	queue            []model.ServiceName                 // Services whose objects may differ from the plan
 	queued           map[model.ServiceName]bool
-	full             bool // an object was left out because of MaxObjects
+	atObjectLimit    bool // an object was left out because of MaxObjects
 
-	listAt, resumeAt time.Time
-	retryDelay       time.Duration                // the current backoff after failures
-	loggedReasons    map[metav1.StatusReason]bool // each kind of failure is logged once
+	nextListAt, backoffUntil time.Time
+	retryDelay               time.Duration                // the current backoff after failures
+	loggedReasons            map[metav1.StatusReason]bool // each kind of failure is logged once
 }
 
 // knownObject is what a kindWriter remembers about an object that exists in the API.
 type knownObject struct {
-	node    string
-	details digest
+	node         string
+	statusDigest digest
 }
 
 func newKindWriter(k statusKind, cfg Config, limit *rate.Limiter) *kindWriter {
@@ -52,14 +52,14 @@ func (kw *kindWriter) reset() {
 	kw.staleNames = nil
 	kw.queue = nil
 	kw.queued = nil
-	kw.listAt = time.Time{}
-	kw.setFull(false)
+	kw.nextListAt = time.Time{}
+	kw.setAtObjectLimit(false)
 }
 
 // relistIfDue lists the objects again once the relist interval has passed, and queues all Services that have objects or
 // addresses.
 func (kw *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
-	if now := time.Now(); now.Before(kw.listAt) || now.Before(kw.resumeAt) {
+	if now := time.Now(); now.Before(kw.nextListAt) || now.Before(kw.backoffUntil) {
 		return
 	}
 
@@ -72,7 +72,7 @@ func (kw *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
 			kw.staleNames = append(kw.staleNames, o.Metadata.Name)
 			return
 		}
-		known := knownObject{node: o.Status.Node, details: digestOf(o.Status.peersOrInterfaces())}
+		known := knownObject{node: o.Status.Node, statusDigest: digestOf(o.Status.peersOrInterfaces())}
 		kw.objectsByService[service] = append(kw.objectsByService[service], known)
 		kw.objectCount++
 		kw.enqueue(service)
@@ -83,7 +83,7 @@ func (kw *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
 		return
 	}
 
-	kw.listAt = time.Now().Add(kw.cfg.RelistInterval)
+	kw.nextListAt = time.Now().Add(kw.cfg.RelistInterval)
 	for svc := range s.Services() {
 		if len(svc.LoadBalancerAddrs) > 0 {
 			kw.enqueue(svc.Name)
@@ -121,8 +121,8 @@ func (kw *kindWriter) enqueueChangedOnNode(node string, s *model.Snapshot, plan 
 		missing := i < 0 && len(peers) > 0
 		switch {
 		case missing && kw.objectCount >= kw.cfg.MaxObjects:
-			kw.setFull(true)
-		case missing, i >= 0 && kw.objectsByService[svc.Name][i].details != digestOf(peers):
+			kw.setAtObjectLimit(true)
+		case missing, i >= 0 && kw.objectsByService[svc.Name][i].statusDigest != digestOf(peers):
 			kw.enqueue(svc.Name)
 		}
 	}
@@ -141,7 +141,7 @@ const rateLimitDelay = 200 * time.Millisecond
 // processQueue deletes stale objects and reconciles queued Services as far as the rate limit allows. It returns the
 // delay until it should be called again.
 func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan *announce.Plan) (again time.Duration) {
-	for kw.objectsByService != nil && !time.Now().Before(kw.resumeAt) {
+	for kw.objectsByService != nil && !time.Now().Before(kw.backoffUntil) {
 		var err error
 		switch {
 		case len(kw.staleNames) > 0: // delete these first, because their names may be needed again
@@ -165,7 +165,7 @@ func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan 
 			kw.staleNames = nil
 			kw.queue = nil
 			kw.queued = nil
-			return max(time.Until(kw.listAt), time.Millisecond)
+			return max(time.Until(kw.nextListAt), time.Millisecond)
 		}
 
 		if err == errWriteDeferred {
@@ -175,7 +175,7 @@ func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan 
 			kw.handleFailure(ctx, s, err)
 		}
 	}
-	return max(time.Until(kw.resumeAt), time.Millisecond)
+	return max(time.Until(kw.backoffUntil), time.Millisecond)
 }
 
 // writeIfAllowed calls write if the rate limit allows it, and otherwise returns errWriteDeferred. It also defers the
@@ -217,8 +217,8 @@ func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *an
 		i := kw.indexOfNode(service, node)
 		switch {
 		case i < 0 && kw.objectCount >= kw.cfg.MaxObjects:
-			kw.setFull(true)
-		case i < 0 || kw.objectsByService[service][i].details != digestOf(details):
+			kw.setAtObjectLimit(true)
+		case i < 0 || kw.objectsByService[service][i].statusDigest != digestOf(details):
 			write := func() error { return kw.createOrUpdate(ctx, service, node, details) }
 			if err := kw.writeIfAllowed(ctx, write); err != nil {
 				return err
@@ -247,9 +247,9 @@ func (kw *kindWriter) createOrUpdate(
 	case apierrors.IsNotFound(err): // somebody has deleted it
 		kw.forgetObject(service, node)
 	case err != nil:
-		known.details = 0 // unknown, so the next reconcile writes the status again
+		known.statusDigest = 0 // unknown, so the next reconcile writes the status again
 	default:
-		known.details = digestOf(details)
+		known.statusDigest = digestOf(details)
 	}
 	return err
 }
@@ -268,7 +268,7 @@ func (kw *kindWriter) forgetObject(service model.ServiceName, node string) {
 func (kw *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err error) {
 	if !apierrors.IsInvalid(err) {
 		kw.retryDelay = min(max(2*kw.retryDelay, kw.cfg.RetryDelay), 60*kw.cfg.RetryDelay)
-		kw.resumeAt = time.Now().Add(kw.retryDelay)
+		kw.backoffUntil = time.Now().Add(kw.retryDelay)
 	}
 
 	reason := apierrors.ReasonForError(err)
@@ -286,12 +286,12 @@ func (kw *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err 
 	kw.cfg.Log.Warn(text+"; addresses work without them", "namespace", kw.cfg.Namespace, "error", err)
 }
 
-// setFull shows or clears the finding that MaxObjects has been reached.
-func (kw *kindWriter) setFull(full bool) {
-	if full == kw.full {
+// setAtObjectLimit shows or clears the finding that MaxObjects has been reached.
+func (kw *kindWriter) setAtObjectLimit(full bool) {
+	if full == kw.atObjectLimit {
 		return
 	}
-	kw.full = full
+	kw.atObjectLimit = full
 
 	var findings []status.Observation
 	if full {

@@ -157,7 +157,7 @@ func (w *world) objects() (all []string) {
 				"metallb.io/service-namespace": "shop"}; !cmp.Equal(want, u.GetLabels()) {
 				w.t.Errorf("%v has the labels %v", s, u.GetLabels())
 			}
-			all = append(all, fmt.Sprint(k.prefix, s.ServiceName, " ", s.Node, " ", s.Peers, s.Interfaces))
+			all = append(all, fmt.Sprint(k.namePrefix, s.ServiceName, " ", s.Node, " ", s.Peers, s.Interfaces))
 		}
 	}
 	slices.Sort(all)

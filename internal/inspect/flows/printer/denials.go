@@ -50,15 +50,15 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	for i := 0; i < len(denials) && p.err == nil; i++ {
+	for i := 0; i < len(denials) && p.writeErr == nil; i++ {
 		f := flows.FromDenial(denials[i], p.PolicyMode)
 		f.Event = event
-		p.err = p.out.WriteFlow(f)
+		p.writeErr = p.out.WriteFlow(f)
 	}
-	for i := 0; i < len(missed) && p.err == nil; i++ {
-		p.err = p.out.WriteMissed(missed[i])
+	for i := 0; i < len(missed) && p.writeErr == nil; i++ {
+		p.writeErr = p.out.WriteMissed(missed[i])
 	}
-	return p.err
+	return p.writeErr
 }
 
 // watchDenials prints each denial whose packet count has changed, until ctx is done or the reader has gone. denials is

@@ -48,7 +48,7 @@ type printer struct {
 
 	mu              sync.Mutex // guards the fields below: all nodes are watched at the same time
 	out             *Writer
-	err             error // the last write error; it means that the reader has gone
+	writeErr        error // the last write error; it means that the reader has gone
 	index           *flows.Index
 	indexedSnapshot *model.Snapshot // the snapshot that index was built from
 	indexedAt       time.Time
@@ -111,14 +111,14 @@ func (p *printer) watch(ctx context.Context) error {
 	}
 
 	for _, n := range p.Nodes {
-		wg.Go(func() { p.watchEnded(ctx, n) })
+		wg.Go(func() { p.watchClosedByMinato(ctx, n) })
 		wg.Go(func() {
 			onEvent := func(event string, entry flows.ConntrackEntry) {
 				if err := p.printEntry(n, event, entry); err != nil {
 					stop(nil)
 				}
 			}
-			err := n.WatchFlows(ctx, onEvent, func() { p.printMissed(n) })
+			err := n.WatchFlows(ctx, onEvent, func() { p.printLostEvents(n) })
 			if err != nil {
 				stop(err)
 			}
@@ -132,8 +132,8 @@ func (p *printer) watch(ctx context.Context) error {
 	return nil
 }
 
-// watchEnded polls for connections that minato has closed and prints them. The kernel's own event lacks the reason.
-func (p *printer) watchEnded(ctx context.Context, n Node) {
+// watchClosedByMinato polls for connections that minato has closed and prints them. The kernel's own event lacks the reason.
+func (p *printer) watchClosedByMinato(ctx context.Context, n Node) {
 	last := time.Now()
 	for wake.Sleep(ctx, pollInterval) == nil {
 		printed := last
@@ -153,8 +153,8 @@ func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.err != nil {
-		return p.err
+	if p.writeErr != nil {
+		return p.writeErr
 	}
 
 	n := p.refreshIndex().NodeByName(node.Name())
@@ -176,8 +176,8 @@ func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry
 	}
 
 	flow.Event = event
-	p.err = p.out.WriteFlow(flow)
-	return p.err
+	p.writeErr = p.out.WriteFlow(flow)
+	return p.writeErr
 }
 
 // refreshIndex rebuilds the index if the snapshot has changed, and returns the indexed snapshot. It rebuilds at most
@@ -192,9 +192,9 @@ func (p *printer) refreshIndex() *model.Snapshot {
 	return p.indexedSnapshot
 }
 
-// printMissed reports that events of a node were lost.
-func (p *printer) printMissed(n Node) {
+// printLostEvents reports that events of a node were lost.
+func (p *printer) printLostEvents(n Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.err = p.out.WriteMissed(n.Name())
+	p.writeErr = p.out.WriteMissed(n.Name())
 }

@@ -15,13 +15,13 @@ const EventMissed = "missed"
 // Writer writes connections as a table, or as one object per line. It is not safe for concurrent use.
 type Writer struct {
 	w      io.Writer
-	output string
+	format string
 	table  *flows.TableWriter // writes to w; nil if the output is JSON or YAML
 }
 
 // NewWriter returns a Writer for one of controlsocket's output formats.
 func NewWriter(w io.Writer, output string, watch bool) *Writer {
-	out := &Writer{w: w, output: output}
+	out := &Writer{w: w, format: output}
 	if output == controlsocket.OutputText {
 		out.table = flows.NewTableWriter(w, watch)
 	}
@@ -68,7 +68,7 @@ func (w *Writer) End(emptyMessage string) error {
 
 // writeObject writes a value on one line. In YAML, the line is an item of a list.
 func (w *Writer) writeObject(v any) error {
-	if w.output == controlsocket.OutputYAML {
+	if w.format == controlsocket.OutputYAML {
 		if _, err := io.WriteString(w.w, "- "); err != nil {
 			return err
 		}

@@ -139,7 +139,7 @@ func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, 
 	}
 
 	// Return the HTTP status if the probe asks for it, or if the reply does not come from a probe server.
-	var id identity
+	var id probeReply
 	if p.Kind == KindStatus || status != http.StatusOK || json.Unmarshal(body, &id) != nil || id.Pod == "" {
 		return StatusAnswer(status), nil
 	}

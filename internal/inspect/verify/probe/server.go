@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// identity is the server's response: its own pod, and the source address that it saw.
-type identity struct {
+// probeReply is the server's response: its own pod, and the source address that it saw.
+type probeReply struct {
 	Pod    string     `json:"pod"`
 	Source netip.Addr `json:"source"`
 }
@@ -77,7 +77,7 @@ func serveHTTP(ctx context.Context, l net.Listener, pod string) error {
 				source = a
 			}
 			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(identity{Pod: pod, Source: source.Unmap()}) // fails only if the client is gone
+			_ = json.NewEncoder(w).Encode(probeReply{Pod: pod, Source: source.Unmap()}) // fails only if the client is gone
 		}),
 	}
 	defer context.AfterFunc(ctx, func() { s.Close() })()
@@ -94,7 +94,7 @@ func serveUDP(ctx context.Context, c *net.UDPConn, pod string) error {
 			return err
 		}
 
-		answer, err := json.Marshal(identity{Pod: pod, Source: peer.Addr().Unmap()})
+		answer, err := json.Marshal(probeReply{Pod: pod, Source: peer.Addr().Unmap()})
 		// Never reply with more bytes than the query had, so that the server cannot amplify traffic.
 		if err == nil && len(answer) <= n && bytes.HasPrefix(query[:n], []byte(greeting)) {
 			_, _ = c.WriteToUDPAddrPort(answer, peer) // the client reports a lost answer
