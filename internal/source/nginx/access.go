@@ -42,7 +42,7 @@ func (r *reader) readCORS() {
 		Methods:       getNames("cors-allow-methods", defaultCORSMethods),
 		Headers:       getNames("cors-allow-headers", defaultCORSHeaders),
 		ExposeHeaders: getNames("cors-expose-headers", ""),
-		MaxAge:        r.getInt("cors-max-age", maxSeconds, defaultCORSMaxAge),
+		MaxAge:        r.getInt("cors-max-age", maxAnnotationSeconds, defaultCORSMaxAge),
 		Credentials:   r.getBoolOr("cors-allow-credentials", true),
 	}
 
@@ -55,7 +55,7 @@ func (r *reader) readCORS() {
 		case corsHostPattern.MatchString(origin): // a host without a scheme is only skipped
 			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", origin)
 		default:
-			r.reportHint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
+			r.reportProblemSharedWithNginx("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
 				redact.URL(origin))
 			allowAll = true
 		}
@@ -85,7 +85,7 @@ func (r *reader) readRateLimits() {
 		Connections: r.getInt("limit-connections", maxLimit, 0),
 	}
 
-	allowlistName := r.chooseName("limit-allowlist", "limit-whitelist")
+	allowlistName := r.chooseAnnotationName("limit-allowlist", "limit-whitelist")
 	if allowlist := r.getRaw(allowlistName); allowlist != "" {
 		ranges, err := ParseRanges(allowlist)
 		if err != nil {
@@ -102,7 +102,7 @@ func (r *reader) readRateLimits() {
 // readAccessControl reads the source ranges and the authentication settings. If one of them is invalid, the Ingress
 // fails closed.
 func (r *reader) readAccessControl() {
-	allowlistName := r.chooseName("allowlist-source-range", "whitelist-source-range")
+	allowlistName := r.chooseAnnotationName("allowlist-source-range", "whitelist-source-range")
 	access := model.AccessControl{
 		Allow:    r.readSourceRanges(allowlistName),
 		Deny:     r.readSourceRanges("denylist-source-range"),
@@ -117,7 +117,7 @@ func (r *reader) readAccessControl() {
 	case "any":
 		access.SatisfyAny = true
 	default:
-		r.reportHint("satisfy", `all checks must pass; write "any" or "all"`)
+		r.reportProblemSharedWithNginx("satisfy", `all checks must pass; write "any" or "all"`)
 	}
 
 	if len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil || access.External != nil {
@@ -130,7 +130,7 @@ func (r *reader) readAccessControl() {
 func (r *reader) readBasicAuth() *model.BasicAuth {
 	authType := r.getString("auth-type")
 	secret := strings.TrimPrefix(r.getString("auth-secret"), r.namespace+"/")
-	realm := strings.Map(dropUnquotable, r.getString("auth-realm"))
+	realm := strings.Map(dropUnquotableRune, r.getString("auth-realm"))
 	secretType := r.getString("auth-secret-type")
 	if r.getRaw("auth-type") == "" && secret == "" {
 		return nil
@@ -161,8 +161,8 @@ func (r *reader) readBasicAuth() *model.BasicAuth {
 	return auth
 }
 
-// dropUnquotable is a mapping for strings.Map. It drops the characters that are unsafe in a quoted header value.
-func dropUnquotable(c rune) rune {
+// dropUnquotableRune is a mapping for strings.Map. It drops the characters that are unsafe in a quoted header value.
+func dropUnquotableRune(c rune) rune {
 	if c < ' ' || c > '~' || c == '"' || c == '\\' {
 		return -1
 	}

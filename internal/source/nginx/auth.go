@@ -32,14 +32,14 @@ func (r *reader) readExternalAuth() *model.ExternalAuth {
 		r.markHandled("auth-cache-key", "auth-cache-duration")
 		// ingress-nginx ignores this annotation without auth-url, so a taken-over class accepts it. In minato's own classes
 		// it stays unhandled, because it suggests that authentication is missing.
-		if r.class != nil {
+		if r.takenOverClass != nil {
 			r.markHandled("auth-proxy-set-headers")
 		}
 		return nil
 	}
 
 	auth.Cache = r.readAuthCache()
-	auth.HeadersConfigMap = r.readAuthHeadersRef()
+	auth.HeadersConfigMap = r.readAuthHeadersConfigMap()
 
 	match := authURLPattern.FindStringSubmatch(r.getString("auth-url"))
 	if match == nil {
@@ -70,7 +70,7 @@ func (r *reader) setAuthServer(auth *model.ExternalAuth, scheme, host, path stri
 	case !authorityPattern.MatchString(host):
 		r.failClosed("auth-url", "its host can only be a name, an address or $host")
 	// The appended colon makes the test match both NAME.svc and NAME.svc:PORT.
-	case r.class != nil && strings.Contains(host+":", ".svc:"):
+	case r.takenOverClass != nil && strings.Contains(host+":", ".svc:"):
 		r.reportProblem("auth-url", "unlike minato, ingress-nginx cannot resolve this name without the cluster's domain")
 	}
 

@@ -20,7 +20,7 @@ func (r *reader) readAuthCache() *model.AuthCache {
 	for _, entry := range splitList(durations) {
 		ttls, ok := parseCacheDuration(entry)
 		if !ok {
-			if r.class != nil { // a taken-over class fails closed, because ingress-nginx also rejects the requests
+			if r.takenOverClass != nil { // a taken-over class fails closed, because ingress-nginx also rejects the requests
 				r.failClosed("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
 			} else {
 				r.reportProblem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
@@ -48,7 +48,7 @@ func parseCacheDuration(entry string) (ttls []model.StatusTTL, ok bool) {
 	}
 
 	statuses := cmp.Or(match[1], "200 301 302")
-	ttl, _, ok := parseTimeSpan(match[2])
+	ttl, _, ok := parseNginxDuration(match[2])
 	for word := range strings.FieldsSeq(statuses) {
 		status, _ := strconv.Atoi(word) // 0 for "any"
 		ttls = append(ttls, model.StatusTTL{Status: status, TTL: ttl})
@@ -56,10 +56,10 @@ func parseCacheDuration(entry string) (ttls []model.StatusTTL, ok bool) {
 	return ttls, ok
 }
 
-// readAuthHeadersRef returns the name of the ConfigMap with extra headers for the auth server. The ConfigMap's content
+// readAuthHeadersConfigMap returns the name of the ConfigMap with extra headers for the auth server. The ConfigMap's content
 // is sent to that server. So the ConfigMap must be in the namespace of the Ingress, unless the administrator allows
 // references across namespaces.
-func (r *reader) readAuthHeadersRef() model.ObjectName {
+func (r *reader) readAuthHeadersConfigMap() model.ObjectName {
 	const annotation = "auth-proxy-set-headers"
 	ref := r.getString(annotation)
 	if ref == "" || r.namespace == "" { // the namespace is empty for the global-auth-* keys, which lack this setting
@@ -75,7 +75,7 @@ func (r *reader) readAuthHeadersRef() model.ObjectName {
 		return model.ObjectName{}
 	}
 
-	crossNamespaceAllowed := r.class != nil && r.class.TLS.AllowCrossNamespace
+	crossNamespaceAllowed := r.takenOverClass != nil && r.takenOverClass.TLS.AllowCrossNamespace
 	if name.Namespace != r.namespace && !crossNamespaceAllowed {
 		r.failClosed(annotation, "it names a ConfigMap of another namespace")
 		return model.ObjectName{}

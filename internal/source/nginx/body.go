@@ -4,7 +4,7 @@ package nginx
 func (r *reader) readBodyOptions() {
 	bufferingOptions := []string{"off", "on"} // the first one is the default
 	var defaultMaxBody int64
-	if r.class != nil { // a taken-over class has the defaults of ingress-nginx
+	if r.takenOverClass != nil { // a taken-over class has the defaults of ingress-nginx
 		bufferingOptions = []string{"on", "off"}
 		defaultMaxBody = 1 << 20
 	}
@@ -29,6 +29,6 @@ func (r *reader) readBodyOptions() {
 	}
 	options.DisableKeepAlive = r.getEnum("connection-proxy-header", "keep-alive", "close") == "close"
 
-	r.readReplacements()
+	r.readResponseRewrites()
 	r.readRedirectOptions()
 }

@@ -22,12 +22,12 @@ type blockContext uint8
 const (
 	contextHTTP blockContext = iota
 	contextServer
-	contextServerIf   // an "if" block directly in a server block
-	contextPath       // the location that ingress-nginx generates for an Ingress path
-	contextLocation   // a location that a snippet declares
-	contextLocationIf // an "if" block in contextPath or contextLocation
-	contextAuth       // the location that sends the subrequest to the auth server
-	contextAuthIf     // an "if" block in contextAuth
+	contextServerIf        // an "if" block directly in a server block
+	contextIngressPath     // the location that ingress-nginx generates for an Ingress path
+	contextSnippetLocation // a location that a snippet declares
+	contextLocationIf      // an "if" block in contextIngressPath or contextSnippetLocation
+	contextAuth            // the location that sends the subrequest to the auth server
+	contextAuthIf          // an "if" block in contextAuth
 )
 
 // isAuth reports whether the context is the location for the auth subrequest, or a block within it.
@@ -40,30 +40,30 @@ type compiledSnippet struct {
 	*model.Snippet                           // nil if the snippet is empty
 	proxyHeaders, grpcHeaders                []model.Header
 	connectTimeout, readTimeout, sendTimeout time.Duration
-	maxBody                                  *int64
+	maxBodyBytes                             *int64
 	hasAddressRules                          bool // an allow or deny directive names an IP range
 	requestBuffering                         string
 	errorRedirects                           map[int]*model.StaticResponse
-	satisfy                                  string
+	satisfyMode                              string
 	variableMaps                             map[string]*model.VariableMap
-	upstreams                                []string
+	upstreamNames                            []string
 }
 
 // compiler holds the state for compiling one snippet.
 type compiler struct {
 	compiledSnippet
-	reader          *reader
-	name            string   // the annotation or ConfigMap key that holds the snippet
-	unneeded        []string // skipped directives that make no difference in minato
-	unsupported     []string // skipped directives whose absence users may notice
-	regexSize       int
-	numBacktracking int
-	numSteps        int
-	proxyPasses     []*model.ProxyPass
+	reader                 *reader
+	snippetName            string   // the annotation or ConfigMap key that holds the snippet
+	unneededDirectives     []string // skipped directives that make no difference in minato
+	unsupportedDirectives  []string // skipped directives whose absence users may notice
+	regexSize              int
+	numBacktrackingRegexes int
+	numDirectives          int
+	proxyPasses            []*model.ProxyPass
 }
 
-// maxSteps limits the steps, locations, headers and address rules in a snippet, which bounds the work per request.
-const maxSteps = 2000
+// maxSnippetDirectives limits the steps, locations, headers and address rules in a snippet, which bounds the work per request.
+const maxSnippetDirectives = 2000
 
 var errUnsupported = errors.New("it is not supported")
 
@@ -80,12 +80,12 @@ func (r *reader) compileSnippet(name string, ctx blockContext) compiledSnippet {
 		return compiledSnippet{Snippet: &model.Snippet{FailClosedReason: err.Error()}}
 	}
 
-	c := compiler{reader: r, name: name}
+	c := compiler{reader: r, snippetName: name}
 	c.Snippet = c.compileBlock(directives, ctx)
 	c.Raw = text
 	c.ProxyPasses = c.proxyPasses
-	if c.numSteps > maxSteps {
-		reason := fmt.Sprintf("it has more than %d directives", maxSteps)
+	if c.numDirectives > maxSnippetDirectives {
+		reason := fmt.Sprintf("it has more than %d directives", maxSnippetDirectives)
 		return compiledSnippet{Snippet: &model.Snippet{FailClosedReason: reason}}
 	}
 
@@ -100,18 +100,18 @@ func (c *compiler) reportSkippedDirectives() {
 		return fmt.Sprintf("%.500s", strings.Join(slices.Compact(names), ", "))
 	}
 
-	if len(c.unsupported) > 0 {
-		c.reader.reportProblem(c.name, "these directives have no effect: %s", formatNames(c.unsupported))
+	if len(c.unsupportedDirectives) > 0 {
+		c.reader.reportProblem(c.snippetName, "these directives have no effect: %s", formatNames(c.unsupportedDirectives))
 	}
 
 	// proxy_pass inherits proxy_set_header, so in a snippet with proxy_pass that directive is needed after all.
 	if len(c.proxyPasses) > 0 {
-		c.unneeded = slices.DeleteFunc(c.unneeded, func(name string) bool {
+		c.unneededDirectives = slices.DeleteFunc(c.unneededDirectives, func(name string) bool {
 			return strings.HasPrefix(name, "proxy_set_header")
 		})
 	}
-	if len(c.unneeded) > 0 {
-		c.reader.reportHint(c.name, "these directives are not needed: %s", formatNames(c.unneeded))
+	if len(c.unneededDirectives) > 0 {
+		c.reader.reportProblemSharedWithNginx(c.snippetName, "these directives are not needed: %s", formatNames(c.unneededDirectives))
 	}
 }
 
@@ -126,11 +126,11 @@ func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockConte
 	}
 
 	for _, d := range directives {
-		if c.numSteps > maxSteps { // compileSnippet rejects the whole snippet
+		if c.numDirectives > maxSnippetDirectives { // compileSnippet rejects the whole snippet
 			break
 		}
 
-		numSkipped := len(c.unneeded) + len(c.unsupported)
+		numSkipped := len(c.unneededDirectives) + len(c.unsupportedDirectives)
 		err := c.compileDirective(block, d, ctx)
 		switch {
 		case errors.Is(err, errUnsupported):
@@ -141,10 +141,10 @@ func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockConte
 				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
 
-		// Count the directive towards maxSteps. Simple directives are free if they were skipped, and so is expires.
-		skipped := len(c.unneeded)+len(c.unsupported) != numSkipped
+		// Count the directive towards maxSnippetDirectives. Simple directives are free if they were skipped, and so is expires.
+		skipped := len(c.unneededDirectives)+len(c.unsupportedDirectives) != numSkipped
 		if d.HasBlock || (d.Name != "expires" && !skipped) {
-			c.numSteps++
+			c.numDirectives++
 		}
 	}
 	return block
@@ -166,9 +166,9 @@ func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx bloc
 
 	c.proxyPasses = c.proxyPasses[:numProxyPasses] // discard the proxy_pass targets of the failed block
 
-	source := "annotation " + AnnotationPrefix + c.name
+	source := "annotation " + AnnotationPrefix + c.snippetName
 	if c.reader.configMapTitle != "" {
-		source = "key " + c.name + " of " + c.reader.configMapTitle
+		source = "key " + c.snippetName + " of " + c.reader.configMapTitle
 	}
 	reason := fmt.Sprintf("requests for %q in %s get error 503, because %s; remove it if "+
 		"everybody may have access", header, source, block.FailClosedReason)
@@ -180,24 +180,24 @@ func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx bloc
 func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
 	var err error
 	switch {
-	case d.Name == "location" && d.HasBlock && (ctx == contextServer || ctx == contextPath || ctx == contextLocation):
+	case d.Name == "location" && d.HasBlock && (ctx == contextServer || ctx == contextIngressPath || ctx == contextSnippetLocation):
 		err = c.compileLocation(block, d)
 	case d.Name == "if" && d.HasBlock && ctx != contextHTTP:
 		err = c.compileIf(block, d, ctx)
 	case (d.Name == "map" || d.Name == "geo") && ctx == contextHTTP:
 		// Skipping an invalid map is safe, because the directives that use its variable fail closed.
 		if err := c.compileVariableMap(d); err != nil {
-			c.unsupported = append(c.unsupported, d.Name)
+			c.unsupportedDirectives = append(c.unsupportedDirectives, d.Name)
 		}
 		return nil
-	case setsAuthVariable(d) && (ctx == contextPath || ctx == contextAuth):
+	case setsAuthVariable(d) && (ctx == contextIngressPath || ctx == contextAuth):
 		return nil // handled by collectSnippetVariables
 	// Not needed, because minato forwards all cookies from the auth server.
-	case ctx == contextPath && isOAuth2ProxyCookieScript(d):
+	case ctx == contextIngressPath && isOAuth2ProxyCookieScript(d):
 		return nil
 	// Upstream blocks are not supported. Remember the name, so that checkProxyPass can reject references to it.
 	case d.Name == "upstream" && ctx == contextHTTP:
-		c.upstreams = append(c.upstreams, strings.ToLower(strings.Join(d.Args, " ")))
+		c.upstreamNames = append(c.upstreamNames, strings.ToLower(strings.Join(d.Args, " ")))
 		err = errUnsupported
 	case d.HasBlock:
 		err = errUnsupported
@@ -212,10 +212,10 @@ func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive,
 
 	// The directive could not be compiled. Skip it if that is safe.
 	switch {
-	case isUnneeded(d):
-		c.unneeded = append(c.unneeded, d.Name)
-	case isIgnorable(d), d.HasBlock && areHarmless([]nginxconf.Directive{d}):
-		c.unsupported = append(c.unsupported, d.Name)
+	case isUnneededDirective(d):
+		c.unneededDirectives = append(c.unneededDirectives, d.Name)
+	case isIgnorableDirective(d), d.HasBlock && neverRestrictAccess([]nginxconf.Directive{d}):
+		c.unsupportedDirectives = append(c.unsupportedDirectives, d.Name)
 	default:
 		return err
 	}
@@ -234,8 +234,8 @@ func (c *compiler) compileRegex(expr string, ignoreCase bool) (*pcre.Regexp, err
 	}
 	regex, err := pcre.Compile(expr)
 	if err == nil && regex.Backtracks() {
-		c.numBacktracking++
-		if c.numBacktracking > pcre.MaxBacktracking {
+		c.numBacktrackingRegexes++
+		if c.numBacktrackingRegexes > pcre.MaxBacktracking {
 			return nil, errors.New("too many regular expressions need backtracking")
 		}
 	}
@@ -256,14 +256,14 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 
 	modifier, path := match[1], match[2]
 	if modifier == "" && strings.HasPrefix(path, "@") { // only unsupported directives can jump to a named location
-		c.unsupported = append(c.unsupported, "location "+path)
+		c.unsupportedDirectives = append(c.unsupportedDirectives, "location "+path)
 		return nil
 	}
 
 	// In minato's own classes, skip a location that does not restrict access, so that its requests go to the backends.
 	// nginx would look for static files there. compileDirective turns this error into a skipped directive.
-	isOwnClass := c.reader.class == nil && c.reader.configMapTitle == ""
-	if isOwnClass && areHarmless([]nginxconf.Directive{d}) {
+	isOwnClass := c.reader.takenOverClass == nil && c.reader.configMapTitle == ""
+	if isOwnClass && neverRestrictAccess([]nginxconf.Directive{d}) {
 		return errUnsupported
 	}
 
@@ -288,7 +288,7 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 	// The directive "internal" is a flag of the location, so take it out of the body.
 	body := slices.DeleteFunc(slices.Clone(d.Block), func(d nginxconf.Directive) bool { return d.Name == "internal" })
 	location.Internal = len(body) < len(d.Block)
-	location.Snippet = c.compileNestedBlock(body, contextLocation, location.Raw)
+	location.Snippet = c.compileNestedBlock(body, contextSnippetLocation, location.Raw)
 	block.Locations = append(block.Locations, location)
 	return nil
 }
@@ -328,7 +328,7 @@ func (c *compiler) compileIf(block *model.Snippet, d nginxconf.Directive, ctx bl
 	switch ctx {
 	case contextServer:
 		bodyCtx = contextServerIf
-	case contextPath, contextLocation:
+	case contextIngressPath, contextSnippetLocation:
 		bodyCtx = contextLocationIf
 	case contextAuth:
 		bodyCtx = contextAuthIf

@@ -25,7 +25,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 	compression := &model.Compression{}
 	compression.Gzip = keys.readEncoding(encodingKeys{
 		enableKey:        "use-gzip",
-		prefix:           "gzip",
+		keyPrefix:        "gzip",
 		defaultLevel:     defaultGzipLevel,
 		maxLevel:         9,
 		defaultMinLength: 256,
@@ -33,7 +33,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 	})
 	compression.Brotli = keys.readEncoding(encodingKeys{
 		enableKey:        "enable-brotli",
-		prefix:           "brotli",
+		keyPrefix:        "brotli",
 		defaultLevel:     defaultBrotliLevel,
 		maxLevel:         11,
 		defaultMinLength: 20,
@@ -60,7 +60,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 // encodingKeys describes the ConfigMap keys of one content encoding, and their defaults.
 type encodingKeys struct {
 	enableKey        string
-	prefix           string // shared by the keys for the level, the minimum length and the types
+	keyPrefix        string // shared by the keys for the level, the minimum length and the types
 	defaultLevel     int
 	maxLevel         int
 	defaultMinLength int
@@ -70,11 +70,11 @@ type encodingKeys struct {
 // readEncoding returns the options of a content encoding, or nil if it is disabled. It validates the keys either way.
 func (r *reader) readEncoding(enc encodingKeys) *model.CompressionOptions {
 	options := &model.CompressionOptions{
-		Level:     r.getInt(enc.prefix+"-level", enc.maxLevel, enc.defaultLevel),
-		MinLength: int64(r.getInt(enc.prefix+"-min-length", 1<<30, enc.defaultMinLength)),
+		Level:     r.getInt(enc.keyPrefix+"-level", enc.maxLevel, enc.defaultLevel),
+		MinLength: int64(r.getInt(enc.keyPrefix+"-min-length", 1<<30, enc.defaultMinLength)),
 	}
 
-	types := cmp.Or(r.getString(enc.prefix+"-types"), enc.defaultTypes)
+	types := cmp.Or(r.getString(enc.keyPrefix+"-types"), enc.defaultTypes)
 	options.Types = strings.Fields("text/html " + strings.ToLower(types))
 	for i, mediaType := range options.Types {
 		options.Types[i] = strings.Trim(mediaType, `"'`)

@@ -122,11 +122,11 @@ func ParseInstallation(in Installation) *GlobalConfig {
 	// The lookup function is needed only while flags and keys are read, so it is not kept in the result.
 	g.lookupConfigMap = in.LookupConfigMap
 	g.readFlags(in.Flags)
-	g.readKeys(keys)
+	g.readProxyKeys(keys)
 	g.lookupConfigMap = nil
 	g.Findings.Add(keys.Findings...)
 
-	// This must come after readKeys, because the keys that no getter has read by now are recorded as ignored.
+	// This must come after readProxyKeys, because the keys that no getter has read by now are recorded as ignored.
 	for _, key := range slices.Sorted(maps.Keys(in.Data)) {
 		g.readRemainingKey(keys, key)
 	}
@@ -161,9 +161,9 @@ func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
 	}
 }
 
-// readKeys reads the ConfigMap keys that configure the proxy itself, as opposed to annotation defaults and the keys of
+// readProxyKeys reads the ConfigMap keys that configure the proxy itself, as opposed to annotation defaults and the keys of
 // readRemainingKey.
-func (g *GlobalConfig) readKeys(keys *reader) {
+func (g *GlobalConfig) readProxyKeys(keys *reader) {
 	g.readCompression(keys)
 	g.readRedirectStatus(keys)
 	g.readStreams(keys)
@@ -172,7 +172,7 @@ func (g *GlobalConfig) readKeys(keys *reader) {
 	g.readAccessLog(keys)
 	g.readTLS(keys)
 	g.readTrustedProxies(keys)
-	g.readRestrictions(keys)
+	g.readAnnotationRestrictions(keys)
 	g.readSnippets(keys)
 	g.readHeaders(keys)
 	g.RateLimitStatus = keys.getLimitStatus("limit-req-status-code")

@@ -45,7 +45,7 @@ func desCrypt(password, salt string) string {
 	}
 
 	// Encode the 64 bits as 11 digits of 6 bits each, most significant first.
-	block := permuteBits(left<<32|right, 64, desFinal[:])
+	block := permuteBits(left<<32|right, 64, desFinalPermutation[:])
 	out := []byte(salt)
 	for range 11 {
 		out = append(out, cryptDigits[block>>58])
@@ -64,12 +64,12 @@ func desRoundKeys(password string) (keys [16]uint64) {
 
 	// For each round, rotate both 28-bit halves of the key to the left, and select 48 bits from them.
 	const halfMask = 1<<28 - 1
-	key = permuteBits(key, 64, desChoice1[:])
+	key = permuteBits(key, 64, desPermutedChoice1[:])
 	left, right := key>>28, key&halfMask
 	for i, shift := range [16]int{1, 1, 2, 2, 2, 2, 2, 2, 1, 2, 2, 2, 2, 2, 2, 1} {
 		left = (left<<shift | left>>(28-shift)) & halfMask
 		right = (right<<shift | right>>(28-shift)) & halfMask
-		keys[i] = permuteBits(left<<28|right, 56, desChoice2[:])
+		keys[i] = permuteBits(left<<28|right, 56, desPermutedChoice2[:])
 	}
 	return keys
 }
@@ -89,7 +89,7 @@ func desRound(right, key, swaps uint64) uint64 {
 
 	// Substitute each group of 6 bits through its S-box. The outer two bits select the row, the inner four the column.
 	var out uint64
-	for i, box := range desBoxes {
+	for i, box := range desSBoxes {
 		group := expanded >> (42 - 6*i) & 63
 		row := group>>4&2 | group&1
 		column := group >> 1 & 15
@@ -109,11 +109,11 @@ func permuteBits(in uint64, width uint8, table []uint8) (out uint64) {
 
 // Tables from FIPS 46-3. Each S-box row is packed into a uint64, with one hexadecimal digit per column.
 var (
-	desChoice1 = [56]uint8{
+	desPermutedChoice1 = [56]uint8{
 		57, 49, 41, 33, 25, 17, 9, 1, 58, 50, 42, 34, 26, 18, 10, 2, 59, 51, 43, 35, 27, 19, 11, 3, 60, 52, 44, 36,
 		63, 55, 47, 39, 31, 23, 15, 7, 62, 54, 46, 38, 30, 22, 14, 6, 61, 53, 45, 37, 29, 21, 13, 5, 28, 20, 12, 4,
 	}
-	desChoice2 = [48]uint8{
+	desPermutedChoice2 = [48]uint8{
 		14, 17, 11, 24, 1, 5, 3, 28, 15, 6, 21, 10, 23, 19, 12, 4, 26, 8, 16, 7, 27, 20, 13, 2,
 		41, 52, 31, 37, 47, 55, 30, 40, 51, 45, 33, 48, 44, 49, 39, 56, 34, 53, 46, 42, 50, 36, 29, 32,
 	}
@@ -121,13 +121,13 @@ var (
 		16, 7, 20, 21, 29, 12, 28, 17, 1, 15, 23, 26, 5, 18, 31, 10,
 		2, 8, 24, 14, 32, 27, 3, 9, 19, 13, 30, 6, 22, 11, 4, 25,
 	}
-	desFinal = [64]uint8{
+	desFinalPermutation = [64]uint8{
 		40, 8, 48, 16, 56, 24, 64, 32, 39, 7, 47, 15, 55, 23, 63, 31,
 		38, 6, 46, 14, 54, 22, 62, 30, 37, 5, 45, 13, 53, 21, 61, 29,
 		36, 4, 44, 12, 52, 20, 60, 28, 35, 3, 43, 11, 51, 19, 59, 27,
 		34, 2, 42, 10, 50, 18, 58, 26, 33, 1, 41, 9, 49, 17, 57, 25,
 	}
-	desBoxes = [8][4]uint64{
+	desSBoxes = [8][4]uint64{
 		{0xE4D12FB83A6C5907, 0x0F74E2D1A6CB9538, 0x41E8D62BFC973A50, 0xFC8249175B3EA06D},
 		{0xF18E6B34972DC05A, 0x3D47F28EC01A69B5, 0x0E7BA4D158C6932F, 0xD8A13F42B67C05E9},
 		{0xA09E63F51DC7B428, 0xD709346A285ECBF1, 0xD6498F30B12C5AE7, 0x1AD069874FE3B52C},

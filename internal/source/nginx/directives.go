@@ -29,8 +29,8 @@ var (
 		`limit_(req|conn|rate)\w*|proxy_(cache\w*|no_cache|force_ranges|ignore_\w+|cookie_\w+|redirect|pass_header|` +
 		`next_upstream\w*|intercept_errors|ssl_(server_)?name)|error_page|absolute_redirect|underscores_in_headers|` +
 		`ignore_invalid_headers|ssl_stapling\w*|(opentelemetry|opentracing)\w*|split_clients|upstream)$`)
-	// switchableDirectives matches directives that can restrict access, but are safe to skip if their value is "off".
-	switchableDirectives = regexp.MustCompile(
+	// ignorableIfOffDirectives matches directives that can restrict access, but are safe to skip if their value is "off".
+	ignorableIfOffDirectives = regexp.MustCompile(
 		`^(auth_basic|auth_request|modsecurity|ssl_verify_client|proxy_pass_request_body)$`)
 
 	// connectionHeaders matches the hop-by-hop and framing headers, and minato's header for loop detection. Only the
@@ -52,17 +52,17 @@ func isDirectiveOff(d nginxconf.Directive) bool {
 	return slices.Equal(d.Args, []string{"off"})
 }
 
-// isUnneeded reports whether skipping a directive makes no noticeable difference in minato.
-func isUnneeded(d nginxconf.Directive) bool {
+// isUnneededDirective reports whether skipping a directive makes no noticeable difference in minato.
+func isUnneededDirective(d nginxconf.Directive) bool {
 	if tuningDirectives.MatchString(d.Name) {
 		return true
 	}
 	return isDirectiveOff(d) && (d.Name == "proxy_ssl_verify" || d.Name == "proxy_pass_request_body")
 }
 
-// isIgnorable reports whether it is safe to serve requests without a directive, although users may notice.
-func isIgnorable(d nginxconf.Directive) bool {
-	return ignorableDirectives.MatchString(d.Name) || (isDirectiveOff(d) && switchableDirectives.MatchString(d.Name))
+// isIgnorableDirective reports whether it is safe to serve requests without a directive, although users may notice.
+func isIgnorableDirective(d nginxconf.Directive) bool {
+	return ignorableDirectives.MatchString(d.Name) || (isDirectiveOff(d) && ignorableIfOffDirectives.MatchString(d.Name))
 }
 
 // isOAuth2ProxyCookieScript reports whether a directive is the Lua script that forwards oauth2-proxy's split cookies.
@@ -99,7 +99,7 @@ func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, c
 		headers, err := c.compileHeaders(d)
 		block.Headers = append(block.Headers, headers...)
 		if err != nil { // a response header does not restrict access, so it is safe to skip
-			c.unsupported = append(c.unsupported, name+" ("+err.Error()+")")
+			c.unsupportedDirectives = append(c.unsupportedDirectives, name+" ("+err.Error()+")")
 		}
 	case name == "more_set_input_headers", name == "more_clear_input_headers":
 		headers, err := c.compileHeaders(d)
@@ -119,10 +119,10 @@ func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, c
 		block.SkipAccessLog = true
 	case (name == "allow" || name == "deny") && ctx != contextLocationIf:
 		return c.compileAddressRule(block, name, arg)
-	case ctx == contextPath && name == "error_page":
+	case ctx == contextIngressPath && name == "error_page":
 		return c.compileErrorPage(d.Args)
-	case ctx == contextPath:
-		return c.compilePathSetting(name, arg)
+	case ctx == contextIngressPath:
+		return c.compileAnnotationEquivalent(name, arg)
 	default:
 		return errUnsupported
 	}
@@ -134,7 +134,7 @@ func (c *compiler) compileAddressRule(block *model.Snippet, directive, arg strin
 	rule := model.AddressRule{Allow: directive == "allow"}
 	if arg != "all" {
 		// FailClosed.Lists is set if the list of trusted proxies is invalid.
-		if class := c.reader.class; class != nil && len(class.FailClosed.Lists) > 0 {
+		if class := c.reader.takenOverClass; class != nil && len(class.FailClosed.Lists) > 0 {
 			return errors.New("the addresses of clients are not known, because of the key " + class.FailClosed.Lists[0])
 		}
 
@@ -184,28 +184,28 @@ func (c *compiler) compileErrorPage(args []string) error {
 	return nil
 }
 
-// compilePathSetting compiles a directive for which there is an equivalent annotation.
-func (c *compiler) compilePathSetting(name, value string) error {
+// compileAnnotationEquivalent compiles a directive for which there is an equivalent annotation.
+func (c *compiler) compileAnnotationEquivalent(name, value string) error {
 	var err error
 	switch name {
 	case "proxy_connect_timeout", "grpc_connect_timeout":
-		c.connectTimeout, err = parseTime(value)
+		c.connectTimeout, err = parseDirectiveDuration(value)
 	case "proxy_read_timeout", "grpc_read_timeout":
-		c.readTimeout, err = parseTime(value)
+		c.readTimeout, err = parseDirectiveDuration(value)
 	case "proxy_send_timeout", "grpc_send_timeout":
-		c.sendTimeout, err = parseTime(value)
+		c.sendTimeout, err = parseDirectiveDuration(value)
 
 	case "client_max_body_size":
 		size, ok := parseSize(value)
 		if value == "" || !ok {
 			return errInvalidArguments
 		}
-		c.maxBody = &size
+		c.maxBodyBytes = &size
 	case "proxy_request_buffering":
 		c.requestBuffering = value
 
 	case "satisfy":
-		c.satisfy = value
+		c.satisfyMode = value
 		// satisfy is supported only in annotations, not in the snippets of the ConfigMap.
 		if (value != "any" && value != "all") || c.reader.configMapTitle != "" {
 			return errUnsupported
@@ -235,16 +235,16 @@ func (c *compiler) compileBackendHeader(block *model.Snippet, d nginxconf.Direct
 	case connectionHeaders.MatchString(name), ctx == contextAuth && name == "Host":
 		return errors.New("the proxy decides about the header " + name)
 	// In a location that a snippet declares, the header is only for proxy_pass targets.
-	case ctx == contextLocation:
+	case ctx == contextSnippetLocation:
 		c.addProxyPassHeader(block, d, name)
 		return nil
 	case ctx == contextLocationIf, ctx == contextServerIf, ctx == contextAuthIf:
 		return errUnsupported
 	// As in nginx, the paths of Ingresses do not inherit the header from an outer block; only proxy_pass does. The
 	// exception is a header such as Host in a server-snippet of minato's own classes, which is handled below.
-	case ctx == contextHTTP, ctx == contextServer && (c.reader.class != nil || !proxyOwnedHeaders.MatchString(name)):
+	case ctx == contextHTTP, ctx == contextServer && (c.reader.takenOverClass != nil || !proxyOwnedHeaders.MatchString(name)):
 		c.addProxyPassHeader(block, d, name)
-		c.unneeded = append(c.unneeded, d.Name+" (the paths of Ingresses do not inherit it)")
+		c.unneededDirectives = append(c.unneededDirectives, d.Name+" (the paths of Ingresses do not inherit it)")
 		return nil
 	}
 
@@ -369,7 +369,7 @@ func parseExpires(value string) (*model.Expires, error) {
 	}
 
 	value, negative := strings.CutPrefix(strings.TrimPrefix(value, "+"), "-")
-	duration, err := parseTime(value)
+	duration, err := parseDirectiveDuration(value)
 	if err != nil {
 		return nil, err
 	}
@@ -398,9 +398,9 @@ var timeUnits = map[string]time.Duration{
 
 var timePartPattern = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 
-// parseTimeSpan parses a duration in nginx syntax, such as "1h 30m". A result above maxDuration is cut down to that
+// parseNginxDuration parses a duration in nginx syntax, such as "1h 30m". A result above maxDuration is cut down to that
 // limit, and clamped is then true. ok is false if the text is empty or malformed.
-func parseTimeSpan(text string) (total time.Duration, clamped, ok bool) {
+func parseNginxDuration(text string) (total time.Duration, clamped, ok bool) {
 	for text != "" {
 		match := timePartPattern.FindStringSubmatch(text)
 		if match == nil {
@@ -423,9 +423,9 @@ func parseTimeSpan(text string) (total time.Duration, clamped, ok bool) {
 	return total, clamped, ok
 }
 
-// parseTime parses the duration argument of a directive. Unlike parseTimeSpan, it rejects values above maxDuration.
-func parseTime(text string) (time.Duration, error) {
-	duration, clamped, ok := parseTimeSpan(text)
+// parseDirectiveDuration parses the duration argument of a directive. Unlike parseNginxDuration, it rejects values above maxDuration.
+func parseDirectiveDuration(text string) (time.Duration, error) {
+	duration, clamped, ok := parseNginxDuration(text)
 	if !ok || clamped {
 		return 0, errInvalidArguments
 	}

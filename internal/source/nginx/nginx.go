@@ -55,7 +55,7 @@ type Settings struct {
 // that was taken over from ingress-nginx, or nil for one of minato's own classes. Annotations that this package does
 // not know are missing from Settings.Handled.
 func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[string]string) Settings {
-	r := reader{class: class, namespace: namespace, Settings: Settings{Handled: map[string]bool{}}}
+	r := reader{takenOverClass: class, namespace: namespace, Settings: Settings{Handled: map[string]bool{}}}
 	r.annotations = effectiveAnnotations(annotations)
 
 	r.collectSnippetVariables()
@@ -78,7 +78,7 @@ func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[str
 	// Check all annotations again, including those that a canary does not use. ingress-nginx may drop a canary because of
 	// an invalid value in one of them.
 	r.annotations = annotations
-	r.checkRestrictions()
+	r.checkForbiddenAnnotations()
 	r.reportRejectedValues()
 	return r.Settings
 }
@@ -99,16 +99,16 @@ func IsUnsupported(annotation string) bool {
 // AnnotationPrefix. Every getter marks its annotation as handled.
 type reader struct {
 	Settings
-	class          *GlobalConfig // nil unless the class was taken over from ingress-nginx
+	takenOverClass *GlobalConfig // nil unless the class was taken over from ingress-nginx
 	configMapTitle string        // names the ConfigMap in messages; empty when reading annotations
 	// do not report a fallback for a list without supported entries; the caller rejects such a list
-	noFallback       bool
-	namespace        string
-	annotations      map[string]string
-	reportedNames    []string            // annotations that already have a finding
-	displayValues    map[string]string   // cached results of displayValue
-	snippetVariables map[string]string   // variables that snippets define, mapped to their names in a model.Template
-	authSteps        []model.SnippetStep // set by readAuthSnippet
+	rejectsUnsupportedLists bool
+	namespace               string
+	annotations             map[string]string
+	namesWithFindings       []string            // annotations that already have a finding
+	displayValues           map[string]string   // cached results of displayValue
+	snippetVariables        map[string]string   // variables that snippets define, mapped to their names in a model.Template
+	authSteps               []model.SnippetStep // set by readAuthSnippet
 }
 
 // getString is like getRaw, but trims surrounding whitespace.
@@ -131,10 +131,10 @@ func (r *reader) getRaw(name string) string {
 
 // classDefault returns the default for an annotation from the ConfigMap of the class, or "" if there is none.
 func (r *reader) classDefault(name string) string {
-	if r.class == nil {
+	if r.takenOverClass == nil {
 		return ""
 	}
-	return r.class.annotationDefaults[name]
+	return r.takenOverClass.annotationDefaults[name]
 }
 
 // markHandled accepts annotations that need no action, so that they are not reported as ignored.
@@ -150,8 +150,8 @@ func (r *reader) reportProblem(name, format string, args ...any) {
 	subject := "annotation " + AnnotationPrefix + name
 	if r.configMapTitle != "" {
 		subject = "key " + name + " of " + r.configMapTitle
-	} else if r.class != nil && r.annotations[AnnotationPrefix+name] == "" {
-		subject = "key " + name + " of " + r.class.configMapTitle()
+	} else if r.takenOverClass != nil && r.annotations[AnnotationPrefix+name] == "" {
+		subject = "key " + name + " of " + r.takenOverClass.configMapTitle()
 	}
 
 	value := r.displayValue(name)
@@ -160,16 +160,16 @@ func (r *reader) reportProblem(name, format string, args ...any) {
 	}
 
 	message := redact.Text(fmt.Sprintf(format, args...))
-	r.reportedNames = append(r.reportedNames, name)
+	r.namesWithFindings = append(r.namesWithFindings, name)
 	r.Findings = append(r.Findings, model.ValueInvalid.Findingf("%s: %s", subject, message))
 }
 
-// urlAnnotation matches the names of annotations whose value is a single URL.
-var urlAnnotation = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
+// urlAnnotationPattern matches the names of annotations whose value is a single URL.
+var urlAnnotationPattern = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
 
-// hostAnnotation matches the names of annotations whose value contains hostnames. Users sometimes put credentials
+// hostAnnotationPattern matches the names of annotations whose value contains hostnames. Users sometimes put credentials
 // before a hostname, without a scheme.
-var hostAnnotation = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
+var hostAnnotationPattern = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
 
 // displayValue returns the value of an annotation for use in a finding, with credentials redacted. The result is
 // truncated and cached, because a long list can cause a finding for each of its entries.
@@ -184,7 +184,7 @@ func (r *reader) displayValue(name string) string {
 	// Whether this value is a secret depends on the name of the header.
 	case name == "canary-by-header-value", name == "canary-by-header-pattern":
 		value = redact.Value(r.getString("canary-by-header"), value)
-	case urlAnnotation.MatchString(name), hostAnnotation.MatchString(name):
+	case urlAnnotationPattern.MatchString(name), hostAnnotationPattern.MatchString(name):
 		value = redact.URL(value)
 	default:
 		value = redact.Text(value)
@@ -200,8 +200,8 @@ func (r *reader) displayValue(name string) string {
 	return value
 }
 
-// reportHint is like reportProblem, but marks the finding as shared: ingress-nginx treats the value the same way.
-func (r *reader) reportHint(name, format string, args ...any) {
+// reportProblemSharedWithNginx is like reportProblem, but marks the finding as shared: ingress-nginx treats the value the same way.
+func (r *reader) reportProblemSharedWithNginx(name, format string, args ...any) {
 	r.reportProblem(name, format, args...)
 	r.Findings[len(r.Findings)-1].Shared = true
 }
@@ -228,7 +228,7 @@ func (r *reader) getBoolOr(name string, fallback bool) bool {
 		return enabled
 	}
 
-	r.reportHint(name, `write "true" or "false"`)
+	r.reportProblemSharedWithNginx(name, `write "true" or "false"`)
 	if enabled, err := strconv.ParseBool(r.classDefault(name)); err == nil {
 		return enabled
 	}
@@ -248,7 +248,7 @@ func (r *reader) getInt(name string, maxValue, fallback int) int {
 	// ingress-nginx also replaces a value that is not a number, so that case is only a hint.
 	switch {
 	case err != nil:
-		r.reportHint(name, advice, maxValue)
+		r.reportProblemSharedWithNginx(name, advice, maxValue)
 	case n < 0 || n > maxValue:
 		r.reportProblem(name, advice, maxValue)
 	default:
@@ -275,7 +275,7 @@ func (r *reader) getEnum(name string, options ...string) string {
 		}
 	}
 
-	r.reportHint(name, "write one of %s", strings.Join(options, ", "))
+	r.reportProblemSharedWithNginx(name, "write one of %s", strings.Join(options, ", "))
 	classDefault := strings.TrimSpace(r.classDefault(name))
 	if slices.Contains(options, classDefault) {
 		return classDefault
@@ -290,7 +290,7 @@ func (r *reader) getSize(name string, fallback int64) int64 {
 		return size
 	}
 
-	r.reportHint(name, `write a size like "8m", or "0" for no limit`)
+	r.reportProblemSharedWithNginx(name, `write a size like "8m", or "0" for no limit`)
 	classDefault := r.classDefault(name)
 	if size, ok := parseSize(classDefault); ok && classDefault != "" {
 		return size

@@ -111,7 +111,7 @@ func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 		config.Headers.HSTS = g.Headers.HSTS
 	}
 
-	config.FailClosedSettings = append(g.FailClosed.All, g.unsafeParameters(keys)...)
+	config.FailClosedSettings = append(g.FailClosed.All, g.findUnenforceableParameters(keys)...)
 	config.Findings = slices.Clone(g.Findings)
 	config.Findings.Add(keys.Findings...)
 	return config
@@ -158,7 +158,7 @@ func (g *GlobalConfig) isEnabled(key string) bool {
 // readParameters parses all keys that are allowed in parameters. It returns the reader, which holds the findings.
 func (g *GlobalConfig) readParameters(title string) *reader {
 	keys := newKeyReader(title, g.data)
-	keys.noFallback = true
+	keys.rejectsUnsupportedLists = true
 
 	g.readTrustedProxies(keys)
 	g.readTLS(keys)
@@ -337,7 +337,7 @@ func looksLikeAccessControl(key, value string) bool {
 }
 
 // validateParameter returns the findings that make the value of a key unusable. The lists of TLS versions, ciphers and
-// trusted proxies are left to unsafeParameters.
+// trusted proxies are left to findUnenforceableParameters.
 func validateParameter(configMap ParameterMap, key string) model.Findings {
 	value := configMap.Data[key]
 	switch {
@@ -405,9 +405,9 @@ func (g *GlobalConfig) tenantRejectionReason(key, value string) string {
 	return ""
 }
 
-// unsafeParameters returns the keys that must fail closed, because the fallback of ingress-nginx would be weaker than
+// findUnenforceableParameters returns the keys that must fail closed, because the fallback of ingress-nginx would be weaker than
 // the value asks for.
-func (g *GlobalConfig) unsafeParameters(keys *reader) []string {
+func (g *GlobalConfig) findUnenforceableParameters(keys *reader) []string {
 	var reasons []string
 
 	versions := strings.ToLower(keys.getString("ssl-protocols"))

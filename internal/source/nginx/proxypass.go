@@ -34,7 +34,7 @@ func (c *compiler) compileProxyPass(block *model.Snippet, directives []nginxconf
 	i := slices.IndexFunc(directives, func(d nginxconf.Directive) bool { return d.Name == "proxy_pass" && !d.HasBlock })
 	// Only a taken-over class supports proxy_pass, and only in a snippet's own location or in a location's "if" block.
 	// Anywhere else the directive stays in the list, and compileDirective rejects it.
-	if i < 0 || c.reader.class == nil || (ctx != contextLocation && ctx != contextLocationIf) {
+	if i < 0 || c.reader.takenOverClass == nil || (ctx != contextSnippetLocation && ctx != contextLocationIf) {
 		return directives, nil
 	}
 
@@ -50,7 +50,7 @@ func (c *compiler) compileProxyPass(block *model.Snippet, directives []nginxconf
 	}
 
 	remaining := c.applyProxyPassOptions(pass, slices.Concat(directives[:i], directives[i+1:]))
-	pass.BlockedCIDRs = c.reader.class.BlockedCIDRs
+	pass.BlockedCIDRs = c.reader.takenOverClass.BlockedCIDRs
 
 	block.ProxyPass = pass
 	c.proxyPasses = append(c.proxyPasses, pass)
@@ -69,7 +69,7 @@ func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
 		value := strings.Join(d.Args, " ")
 		switch d.Name {
 		case "proxy_connect_timeout", "proxy_read_timeout", "proxy_send_timeout", "client_max_body_size":
-			err := options.compilePathSetting(d.Name, value)
+			err := options.compileAnnotationEquivalent(d.Name, value)
 			return err == nil
 		case "proxy_ssl_server_name":
 			sendSNI = value == "on"
@@ -89,7 +89,7 @@ func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
 
 	// A block in a configuration-snippet inherits the timeouts of the Ingress.
 	var inherited model.Upstream
-	if c.name == "configuration-snippet" {
+	if c.snippetName == "configuration-snippet" {
 		inherited = c.reader.Policy.Upstream
 	}
 
@@ -100,7 +100,7 @@ func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
 	if sendSNI && upstream.Protocol.UsesTLS() {
 		upstream.ServerName = serverName
 	}
-	pass.MaxBody = options.maxBody
+	pass.MaxBody = options.maxBodyBytes
 	return remaining
 }
 
@@ -146,7 +146,7 @@ func parseProxyPass(args []string) (*model.ProxyPass, error) {
 // checkProxyPass returns an error if requests must not be sent to the target of a proxy_pass. For a hostname, the proxy
 // also checks the IP addresses when it resolves the name.
 func (c *compiler) checkProxyPass(pass *model.ProxyPass, ctx blockContext) error {
-	class := c.reader.class
+	class := c.reader.takenOverClass
 	addr, err := netip.ParseAddr(strings.TrimSuffix(pass.Host, "."))
 	isIP := err == nil
 	// block-cidrs cannot be enforced if the trusted proxies are invalid, which is what FailClosed.Lists records.
@@ -158,7 +158,7 @@ func (c *compiler) checkProxyPass(pass *model.ProxyPass, ctx blockContext) error
 		return errors.New("the flag --disable-svc-external-name forbids it")
 	case isIP && !model.IsAllowedUpstreamAddr(addr):
 		return errors.New("only the node itself may reach " + pass.Host)
-	case slices.Contains(class.snippets.upstreams, pass.Host):
+	case slices.Contains(class.snippets.upstreamNames, pass.Host):
 		return errors.New("it names an upstream of the key http-snippet")
 	case classFailsClosed:
 		return errors.New("the class asks for a protection that minato cannot give")
@@ -181,7 +181,7 @@ func (c *compiler) addProxyPassHeader(block *model.Snippet, d nginxconf.Directiv
 
 	value, err := c.reader.parseTemplate(d.Args[1])
 	if err != nil && block.ProxyPass != nil {
-		c.unsupported = append(c.unsupported, "proxy_set_header ("+err.Error()+")")
+		c.unsupportedDirectives = append(c.unsupportedDirectives, "proxy_set_header ("+err.Error()+")")
 	}
 	block.ProxyPassHeaders = append(block.ProxyPassHeaders, model.Header{Name: name, Value: value})
 }

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// chooseName returns the name to read for an annotation that ingress-nginx has renamed. As there, the old name is used
+// chooseAnnotationName returns the name to read for an annotation that ingress-nginx has renamed. As there, the old name is used
 // only if it has a value and the new name has none.
-func (r *reader) chooseName(name, oldName string) string {
+func (r *reader) chooseAnnotationName(name, oldName string) string {
 	value := r.getRaw(name)
 	oldValue := r.getRaw(oldName)
 	if oldValue == "" {
@@ -21,7 +21,7 @@ func (r *reader) chooseName(name, oldName string) string {
 	}
 
 	if value != oldValue {
-		r.reportHint(oldName, "it has no effect beside %s", name)
+		r.reportProblemSharedWithNginx(oldName, "it has no effect beside %s", name)
 	}
 	return name
 }

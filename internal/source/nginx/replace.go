@@ -13,8 +13,8 @@ import (
 // replacementWordPattern matches one nginx argument: double-quoted, single-quoted or bare.
 var replacementWordPattern = regexp.MustCompile(`^\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s"';][^\s;]*))`)
 
-// readReplacements reads the annotations that rewrite the redirects and cookies in backend responses.
-func (r *reader) readReplacements() {
+// readResponseRewrites reads the annotations that rewrite the redirects and cookies in backend responses.
+func (r *reader) readResponseRewrites() {
 	options := &r.Policy.ProxyOptions
 
 	from := r.getValidatedReplacement("proxy-redirect-from")
@@ -29,7 +29,7 @@ func (r *reader) readReplacements() {
 		}
 		options.Location = r.buildReplacement("proxy-redirect-from", scheme+"://upstream_balancer/ /")
 		if from != "default" {
-			r.reportHint("proxy-redirect-from", "it has no effect without proxy-redirect-to")
+			r.reportProblemSharedWithNginx("proxy-redirect-from", "it has no effect without proxy-redirect-to")
 		}
 	default:
 		options.Location = r.buildReplacement("proxy-redirect-from", from+" "+to)
@@ -47,9 +47,9 @@ func (r *reader) getValidatedReplacement(name string) string {
 		return value
 	}
 
-	r.reportHint(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
+	r.reportProblemSharedWithNginx(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
 		"--enable-annotation-validation=false")
-	return strings.TrimSpace(r.class.annotationDefaults[name])
+	return strings.TrimSpace(r.takenOverClass.annotationDefaults[name])
 }
 
 // buildReplacement parses the text "OLD NEW" from the named annotation. It returns nil if the replacement is off, or if
@@ -118,12 +118,12 @@ func splitReplacementWords(text string) (words []string, rest string) {
 func (r *reader) readRedirectOptions() {
 	options := &r.Policy.ProxyOptions
 	options.PortInRedirects = r.getBool("use-port-in-redirects")
-	options.TrimSlash = !r.getBool("preserve-trailing-slash") && r.class != nil
+	options.TrimSlash = !r.getBool("preserve-trailing-slash") && r.takenOverClass != nil
 
 	// An Ingress cannot turn relative redirects off if the ConfigMap turns them on.
 	options.RelativeRedirects = r.getBool("relative-redirects")
-	if r.class != nil && !options.RelativeRedirects {
-		options.RelativeRedirects, _ = strconv.ParseBool(r.class.annotationDefaults["relative-redirects"])
+	if r.takenOverClass != nil && !options.RelativeRedirects {
+		options.RelativeRedirects, _ = strconv.ParseBool(r.takenOverClass.annotationDefaults["relative-redirects"])
 	}
 }
 

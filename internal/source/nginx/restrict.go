@@ -17,9 +17,9 @@ type annotationRestrictions struct {
 
 const allowSnippetsKey = "allow-snippet-annotations"
 
-// readRestrictions reads the keys that restrict annotations. If the class has no ConfigMap, snippets are allowed by
+// readAnnotationRestrictions reads the keys that restrict annotations. If the class has no ConfigMap, snippets are allowed by
 // default.
-func (g *GlobalConfig) readRestrictions(keys *reader) {
+func (g *GlobalConfig) readAnnotationRestrictions(keys *reader) {
 	allowedByDefault := g.ConfigMap == model.ObjectName{}
 	g.snippetsForbidden = !keys.getBoolOr(allowSnippetsKey, allowedByDefault)
 
@@ -27,10 +27,10 @@ func (g *GlobalConfig) readRestrictions(keys *reader) {
 	g.blockedWords = slices.DeleteFunc(words, func(word string) bool { return word == "" })
 }
 
-// checkRestrictions reports the annotations that the administrator has forbidden. A blocked word makes the Ingress fail
+// checkForbiddenAnnotations reports the annotations that the administrator has forbidden. A blocked word makes the Ingress fail
 // closed.
-func (r *reader) checkRestrictions() {
-	if r.class == nil {
+func (r *reader) checkForbiddenAnnotations() {
+	if r.takenOverClass == nil {
 		return
 	}
 
@@ -41,8 +41,8 @@ func (r *reader) checkRestrictions() {
 		}
 
 		isInValue := func(word string) bool { return strings.Contains(r.annotations[key], word) }
-		if i := slices.IndexFunc(r.class.blockedWords, isInValue); i >= 0 {
-			r.failClosed(name, "annotation-value-word-blocklist forbids %.50q", r.class.blockedWords[i])
+		if i := slices.IndexFunc(r.takenOverClass.blockedWords, isInValue); i >= 0 {
+			r.failClosed(name, "annotation-value-word-blocklist forbids %.50q", r.takenOverClass.blockedWords[i])
 			if r.Canary != nil {
 				r.Canary.Forbidden = true
 			}
@@ -52,7 +52,7 @@ func (r *reader) checkRestrictions() {
 		if r.isInheritedByCanary(name) {
 			continue
 		}
-		if r.class.snippetsForbidden && slices.Contains(snippetNames, name) && r.getString(name) != "" {
+		if r.takenOverClass.snippetsForbidden && slices.Contains(snippetKeys, name) && r.getString(name) != "" {
 			r.reportProblem(name, `minato applies it, but ingress-nginx does not without %s: "true"`, allowSnippetsKey)
 			r.Findings[len(r.Findings)-1].Code = model.SnippetForbidden
 		}
@@ -62,7 +62,7 @@ func (r *reader) checkRestrictions() {
 // checkSnippetsAllowed returns an error if the class forbids snippets. Call it for directives that could let a request
 // in. Directives that change headers or reject requests work even if snippets are forbidden.
 func (r *reader) checkSnippetsAllowed() error {
-	if r.class != nil && r.class.snippetsForbidden {
+	if r.takenOverClass != nil && r.takenOverClass.snippetsForbidden {
 		return errors.New(`it needs the key ` + allowSnippetsKey + `: "true"`)
 	}
 	return nil

@@ -21,8 +21,8 @@ func (r *reader) readRetryPolicy() {
 		NoErrors:       !slices.Contains(conditions, "error"),
 		NoTimeouts:     !slices.Contains(conditions, "timeout"),
 	}
-	if r.class != nil {
-		retry.AnyMethod = r.class.retryAnyMethod
+	if r.takenOverClass != nil {
+		retry.AnyMethod = r.takenOverClass.retryAnyMethod
 	}
 
 	for _, condition := range conditions {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	maxSeconds = 10 * 366 * 24 * 3600 // upper limit for annotations that are given in seconds
-	maxTries   = 100                  // upper limit for proxy-next-upstream-tries
+	maxAnnotationSeconds = 10 * 366 * 24 * 3600 // upper limit for annotations that are given in seconds
+	maxUpstreamTries     = 100                  // upper limit for proxy-next-upstream-tries
 )
 
 var (
@@ -157,13 +157,13 @@ func (r *reader) readBackendOptions() {
 	upstream.ReadTimeout = r.getSeconds("proxy-read-timeout")
 	upstream.SendTimeout = r.getSeconds("proxy-send-timeout")
 
-	r.Policy.MaxAttempts = r.getInt("proxy-next-upstream-tries", maxTries, 0)
+	r.Policy.MaxAttempts = r.getInt("proxy-next-upstream-tries", maxUpstreamTries, 0)
 	if r.getString("proxy-next-upstream-tries") == "0" { // unlimited in nginx
-		r.Policy.MaxAttempts = maxTries
+		r.Policy.MaxAttempts = maxUpstreamTries
 	}
 	r.readRetryPolicy()
 
-	r.Policy.HashBy = r.readHashKey()
+	r.Policy.HashBy = r.readUpstreamHashBy()
 	if r.getBool("upstream-hash-by-subset") {
 		r.reportProblem("upstream-hash-by-subset", "minato chooses a single backend for each text")
 	}
@@ -171,12 +171,12 @@ func (r *reader) readBackendOptions() {
 
 	// load-balance is only validated. minato prefers backends with fewer active requests, which suits both algorithms.
 	r.getEnum("load-balance", "round_robin", "ewma")
-	upstream.UseClusterIP = r.getBool("service-upstream") && r.class != nil
+	upstream.UseClusterIP = r.getBool("service-upstream") && r.takenOverClass != nil
 }
 
 // getSeconds returns a duration that is given in whole seconds, or 0 if the annotation is not set.
 func (r *reader) getSeconds(name string) time.Duration {
-	return time.Duration(r.getInt(name, maxSeconds, 0)) * time.Second
+	return time.Duration(r.getInt(name, maxAnnotationSeconds, 0)) * time.Second
 }
 
 // moduleVariablePattern matches the variable names that the nginx modules in ingress-nginx may define.
@@ -185,8 +185,8 @@ var moduleVariablePattern = regexp.MustCompile(
 		`invalid|limit|msec|nginx|opentelemetry|pass|pid|pipe|proxy|realip|remote|request|sent|server|ssl|status|` +
 		`tcpinfo|time|upstream)(_|$)`)
 
-// readHashKey reads upstream-hash-by, the key for choosing a backend by hashing.
-func (r *reader) readHashKey() model.Template {
+// readUpstreamHashBy reads upstream-hash-by, the key for choosing a backend by hashing.
+func (r *reader) readUpstreamHashBy() model.Template {
 	const name = "upstream-hash-by"
 	text := r.getString(name)
 	_, err := r.parseTemplate(text)
@@ -194,13 +194,13 @@ func (r *reader) readHashKey() model.Template {
 		return nil // a snippet of the main Ingress may define the variable, so use that Ingress's key
 	}
 	// Only a taken-over class tolerates unknown variables. Otherwise getTemplate reports the error.
-	if err == nil || r.class == nil {
+	if err == nil || r.takenOverClass == nil {
 		return r.getTemplate(name)
 	}
 
 	// ingress-nginx treats an undefined variable as empty, so such a variable becomes the constant "-". A variable that a
 	// module or a snippet might define is kept, and is reported below if minato does not know it.
-	snippets := fmt.Sprint(r.class.data["http-snippet"], r.class.data["server-snippet"], r.class.data["location-snippet"],
+	snippets := fmt.Sprint(r.takenOverClass.data["http-snippet"], r.takenOverClass.data["server-snippet"], r.takenOverClass.data["location-snippet"],
 		r.annotations[AnnotationPrefix+"server-snippet"], r.annotations[AnnotationPrefix+"configuration-snippet"])
 	text = variablePattern.ReplaceAllStringFunc(text, func(variable string) string {
 		bareName := strings.Trim(variable, "${}")
@@ -208,7 +208,7 @@ func (r *reader) readHashKey() model.Template {
 		if err == nil || moduleVariablePattern.MatchString(bareName) || strings.Contains(snippets, bareName) {
 			return variable
 		}
-		r.reportHint(name, "there is no variable %s, so it is the same for all requests", variable)
+		r.reportProblemSharedWithNginx(name, "there is no variable %s, so it is the same for all requests", variable)
 		return "-"
 	})
 
@@ -226,8 +226,8 @@ func (r *reader) readHeaderOptions() {
 	}
 
 	if prefix := r.getTemplate("x-forwarded-prefix"); len(prefix) > 0 {
-		if r.class != nil && r.getString("rewrite-target") == "" {
-			r.reportHint("x-forwarded-prefix", "it has no effect without rewrite-target")
+		if r.takenOverClass != nil && r.getString("rewrite-target") == "" {
+			r.reportProblemSharedWithNginx("x-forwarded-prefix", "it has no effect without rewrite-target")
 		} else {
 			r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
 		}
@@ -272,7 +272,7 @@ func (r *reader) readMirror() {
 	server, serverHost, path := match[1], match[2], match[3]
 
 	if strings.ContainsAny(host, " \t\r\n") {
-		r.reportHint("mirror-host", "write a host name")
+		r.reportProblemSharedWithNginx("mirror-host", "write a host name")
 		host = ""
 	}
 
@@ -300,7 +300,7 @@ func (r *reader) readCustomErrors() {
 
 	const disableIntercept = "disable-proxy-intercept-errors"
 	if r.getBool(disableIntercept) {
-		if r.class == nil {
+		if r.takenOverClass == nil {
 			statuses = nil
 		} else {
 			// In a taken-over class, an Ingress cannot turn interception off if the ConfigMap turns it on.
@@ -317,10 +317,10 @@ func (r *reader) readCustomErrors() {
 		r.Policy.DefaultBackend.Service = service
 		r.Policy.CustomErrors = statuses
 	// A taken-over class sends the errors to its own default backend.
-	case r.class != nil:
+	case r.takenOverClass != nil:
 		r.Policy.CustomErrors = statuses
-		if len(statuses) > 0 && r.class.Flags.DefaultBackend.Name == "" {
-			r.reportHint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
+		if len(statuses) > 0 && r.takenOverClass.Flags.DefaultBackend.Name == "" {
+			r.reportProblemSharedWithNginx("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
 				"Service in default-backend, or with --take-over-flag=--default-backend-service=NAMESPACE/NAME")
 		}
 	case len(statuses) > 0:
@@ -356,8 +356,8 @@ func (r *reader) readAffinity() {
 		SameSite: r.getEnum("session-cookie-samesite", "", "None", "Lax", "Strict"),
 		Secure:   r.getBool("session-cookie-secure"),
 	}
-	expires := r.getInt("session-cookie-expires", maxSeconds, 0)
-	affinity.MaxAge = r.getInt("session-cookie-max-age", maxSeconds, expires)
+	expires := r.getInt("session-cookie-expires", maxAnnotationSeconds, 0)
+	affinity.MaxAge = r.getInt("session-cookie-max-age", maxAnnotationSeconds, expires)
 	affinity.ChangeOnFailure = r.getBool("session-cookie-change-on-failure")
 	r.markHandled("session-cookie-conditional-samesite-none")
 	if !enabled {

@@ -12,8 +12,8 @@ import (
 	"minato/internal/text/nginxconf"
 )
 
-// snippetNames lists the annotations and ConfigMap keys whose snippets may define variables.
-var snippetNames = []string{"server-snippet", "configuration-snippet", "location-snippet", "auth-snippet"}
+// snippetKeys lists the annotations and ConfigMap keys whose snippets may define variables.
+var snippetKeys = []string{"server-snippet", "configuration-snippet", "location-snippet", "auth-snippet"}
 
 // reservedVariablePattern matches the variables that control how ingress-nginx handles a request. Setting them would
 // have no effect in minato, so snippets may not define them.
@@ -27,11 +27,11 @@ var namedGroupPattern = regexp.MustCompile(`\(\?P?<([A-Za-z_]\w*)>`)
 // that snippets define.
 func (r *reader) collectSnippetVariables() {
 	r.snippetVariables = map[string]string{}
-	if r.class != nil {
-		maps.Copy(r.snippetVariables, r.class.snippets.variables)
+	if r.takenOverClass != nil {
+		maps.Copy(r.snippetVariables, r.takenOverClass.snippets.variables)
 	}
 
-	for _, name := range snippetNames {
+	for _, name := range snippetKeys {
 		if text := r.annotations[AnnotationPrefix+name]; text != "" {
 			directives, _ := nginxconf.Parse(text) // compileSnippet reports the error
 			r.defineVariables(directives)
@@ -88,9 +88,9 @@ func (r *reader) readSnippets() {
 	configuration := r.readConfigurationSnippet()
 	r.applySnippetSettings(configuration)
 	merged := configuration.Snippet
-	if r.class != nil {
-		r.applySnippetSettings(r.class.snippets.location)
-		merged = merged.Merge(r.class.snippets.location.Snippet)
+	if r.takenOverClass != nil {
+		r.applySnippetSettings(r.takenOverClass.snippets.locationSnippet)
+		merged = merged.Merge(r.takenOverClass.snippets.locationSnippet.Snippet)
 	}
 	if len(r.authSteps) > 0 && r.Policy.Access != nil && r.Policy.Access.External != nil {
 		authSnippet := &model.Snippet{AuthSteps: r.authSteps}
@@ -102,7 +102,7 @@ func (r *reader) readSnippets() {
 
 	// Move the parts that the policy can express out of the snippet, and keep the snippet only if something is left.
 	snippet := *merged
-	r.addAddressRules(snippet.AddressRules, configuration.satisfy)
+	r.addAddressRules(snippet.AddressRules, configuration.satisfyMode)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, snippet.Headers...)
 	snippet.Headers = nil
 
@@ -133,7 +133,7 @@ func (r *reader) readServerSnippet() {
 
 	// In minato's own classes, the paths inherit headers such as Host and X-Forwarded-For from the server-snippet. In
 	// ingress-nginx they would not.
-	if r.class == nil {
+	if r.takenOverClass == nil {
 		headers := slices.DeleteFunc(server.proxyHeaders, func(header model.Header) bool {
 			return !proxyOwnedHeaders.MatchString(header.Name)
 		})
@@ -143,7 +143,7 @@ func (r *reader) readServerSnippet() {
 
 // readConfigurationSnippet compiles configuration-snippet. If that fails, the Ingress fails closed.
 func (r *reader) readConfigurationSnippet() compiledSnippet {
-	compiled := r.compileSnippet("configuration-snippet", contextPath)
+	compiled := r.compileSnippet("configuration-snippet", contextIngressPath)
 	if compiled.Snippet == nil {
 		return compiled
 	}
@@ -153,7 +153,7 @@ func (r *reader) readConfigurationSnippet() compiledSnippet {
 	}
 
 	hasNoSteps := func(location model.SnippetLocation) bool { return len(location.Steps) == 0 }
-	if r.class != nil && slices.ContainsFunc(compiled.Locations, hasNoSteps) {
+	if r.takenOverClass != nil && slices.ContainsFunc(compiled.Locations, hasNoSteps) {
 		r.reportProblem("configuration-snippet", "unlike minato, ingress-nginx answers a location in it with error 503")
 	}
 	return compiled
@@ -184,8 +184,8 @@ func (r *reader) applySnippetSettings(compiled compiledSnippet) {
 	if compiled.requestBuffering != "" {
 		policy.ProxyOptions.BufferRequest = compiled.requestBuffering == "on"
 	}
-	if compiled.maxBody != nil {
-		policy.MaxBody = *compiled.maxBody
+	if compiled.maxBodyBytes != nil {
+		policy.MaxBody = *compiled.maxBodyBytes
 	}
 }
 
@@ -211,7 +211,7 @@ func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
 	annotatedSatisfy := strings.Trim(r.getRaw("satisfy"), " \t\r")
 	access.SatisfyAny = cmp.Or(satisfy, annotatedSatisfy) == "any"
 
-	if class := r.class; class != nil && len(rules) > 0 {
+	if class := r.takenOverClass; class != nil && len(rules) > 0 {
 		// Skip the rules if the class has an allowlist, because that list then decides about every address. Also skip them if
 		// the Ingress inherits an invalid list, because EffectiveAccess then makes it fail closed.
 		classHasAllowlist := len(class.Allow)+len(class.FailClosed.Allow) > 0
@@ -256,9 +256,9 @@ func (r *reader) readAuthSnippet() []model.Header {
 
 // classSnippets holds the parts of the ConfigMap's snippets that are needed to parse the Ingresses of the class.
 type classSnippets struct {
-	location  compiledSnippet
-	upstreams []string          // names of the upstream blocks in http-snippet
-	variables map[string]string // see reader.snippetVariables
+	locationSnippet compiledSnippet
+	upstreamNames   []string          // names of the upstream blocks in http-snippet
+	variables       map[string]string // see reader.snippetVariables
 }
 
 // readSnippets reads http-snippet, server-snippet and location-snippet from the ConfigMap. If one of them cannot be
@@ -280,7 +280,7 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 	}
 	httpSnippet := compile("http-snippet", contextHTTP)
 	serverSnippet := compile("server-snippet", contextServer)
-	locationSnippet := compile("location-snippet", contextPath)
+	locationSnippet := compile("location-snippet", contextIngressPath)
 
 	g.Snippets = model.ControllerSnippets{
 		HTTP:   httpSnippet.Snippet,
@@ -288,9 +288,9 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 		Server: serverSnippet.Snippet,
 	}
 	g.snippets = classSnippets{
-		location:  locationSnippet,
-		variables: keys.snippetVariables,
-		upstreams: httpSnippet.upstreams,
+		locationSnippet: locationSnippet,
+		variables:       keys.snippetVariables,
+		upstreamNames:   httpSnippet.upstreamNames,
 	}
 
 	// The regex locations of the ConfigMap are tried after the regex paths of the Ingresses.
@@ -304,27 +304,27 @@ func (g *GlobalConfig) readSnippets(keys *reader) {
 // IsHarmlessSnippet reports whether a snippet for any nginx-based controller is known not to restrict access.
 func IsHarmlessSnippet(snippet string) bool {
 	directives, err := nginxconf.Parse(snippet)
-	return err == nil && areHarmless(directives)
+	return err == nil && neverRestrictAccess(directives)
 }
 
-// areHarmless reports whether all directives are known not to restrict access.
-func areHarmless(directives []nginxconf.Directive) bool {
+// neverRestrictAccess reports whether all directives are known not to restrict access.
+func neverRestrictAccess(directives []nginxconf.Directive) bool {
 	for _, d := range directives {
-		if !isHarmless(d) {
+		if !neverRestrictsAccess(d) {
 			return false
 		}
 	}
 	return true
 }
 
-func isHarmless(d nginxconf.Directive) bool {
+func neverRestrictsAccess(d nginxconf.Directive) bool {
 	switch d.Name {
 	case "location", "if":
-		return len(d.Block) > 0 && areHarmless(d.Block)
+		return len(d.Block) > 0 && neverRestrictAccess(d.Block)
 	case "proxy_set_header":
 		return len(d.Args) == 2 && proxyOwnedHeaders.MatchString(http.CanonicalHeaderKey(d.Args[0]))
 	case "add_header", "more_set_headers", "more_clear_headers", "expires", "default_type", "map", "geo":
 		return true
 	}
-	return isUnneeded(d) || isIgnorable(d)
+	return isUnneededDirective(d) || isIgnorableDirective(d)
 }

@@ -163,7 +163,7 @@ func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
 	}
 
 	// Named groups in the regex keys define variables, which the values of the map may use.
-	c.reader.defineVariables(keysAsArguments(d.Block))
+	c.reader.defineVariables(mapKeysAsDirectiveArgs(d.Block))
 	source, err := c.reader.parseTemplate(args[0])
 	if err != nil {
 		return err
@@ -189,9 +189,9 @@ func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
 	return nil
 }
 
-// keysAsArguments turns the keys of map entries into directive arguments, so that defineVariables finds the named
+// mapKeysAsDirectiveArgs turns the keys of map entries into directive arguments, so that defineVariables finds the named
 // groups in them.
-func keysAsArguments(entries []nginxconf.Directive) []nginxconf.Directive {
+func mapKeysAsDirectiveArgs(entries []nginxconf.Directive) []nginxconf.Directive {
 	var directives []nginxconf.Directive
 	for _, entry := range entries {
 		directives = append(directives, nginxconf.Directive{Args: []string{entry.Name}})

@@ -130,7 +130,7 @@ func (r *reader) getDuration(name string, fallback time.Duration) time.Duration 
 		return fallback
 	}
 
-	duration, _, ok := parseTimeSpan(value)
+	duration, _, ok := parseNginxDuration(value)
 	if !ok {
 		r.reportProblem(name, `write a time like "600s" or "1h"`)
 		return fallback

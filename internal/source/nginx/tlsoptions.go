@@ -98,7 +98,7 @@ func (r *reader) getCurves(name string) []tls.CurveID {
 	}
 
 	anySupported := len(curves) > 0
-	r.reportUnsupportedWords(name, unknown, anySupported)
+	r.reportUnsupportedEntries(name, unknown, anySupported)
 	return curves
 }
 
@@ -123,7 +123,7 @@ func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.C
 			allowed &^= matched
 		case matched != 0:
 			allowed |= matched
-		case !isUsuallyIneffective(word):
+		case !isCipherUnusedByNginx(word):
 			unknown = append(unknown, word)
 		}
 	}
@@ -131,24 +131,24 @@ func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.C
 
 	if len(words) > 0 {
 		anySupported := allowed != 0
-		r.reportUnsupportedWords(name, unknown, anySupported)
+		r.reportUnsupportedEntries(name, unknown, anySupported)
 	}
 	return allowed
 }
 
-// isUsuallyIneffective reports whether an entry of a cipher list usually has no effect in ingress-nginx either. DHE
+// isCipherUnusedByNginx reports whether an entry of a cipher list usually has no effect in ingress-nginx either. DHE
 // needs ssl-dh-param, which is reported separately, and the list does not apply to TLS 1.3.
-func isUsuallyIneffective(word string) bool {
+func isCipherUnusedByNginx(word string) bool {
 	return slices.ContainsFunc([]string{"DHE", "EDH", "TLS_AES", "TLS_CHACHA20"}, func(prefix string) bool {
 		return strings.HasPrefix(word, prefix)
 	})
 }
 
-// reportUnsupportedWords reports the entries of a list that minato does not support. anySupported says whether the list
+// reportUnsupportedEntries reports the entries of a list that minato does not support. anySupported says whether the list
 // also has supported entries.
-func (r *reader) reportUnsupportedWords(name string, unknown []string, anySupported bool) {
+func (r *reader) reportUnsupportedEntries(name string, unknown []string, anySupported bool) {
 	unknown = plural.Truncate(unknown, 3)
-	if !anySupported && !r.noFallback {
+	if !anySupported && !r.rejectsUnsupportedLists {
 		r.reportProblem(name, "minato supports none of these, and uses its usual ones")
 	} else if anySupported && len(unknown) > 0 {
 		r.reportProblem(name, "minato uses only a part of this list, without %.200s", strings.Join(unknown, ", "))
@@ -161,7 +161,7 @@ func matchCipherSuites(word string) model.CipherSuites {
 
 	var matched model.CipherSuites
 	for i, suite := range model.KnownCipherSuites {
-		lacksKeyword := func(keyword string) bool { return !hasKeyword(suite, keyword) }
+		lacksKeyword := func(keyword string) bool { return !suiteMatchesKeyword(suite, keyword) }
 		if !slices.ContainsFunc(keywords, lacksKeyword) {
 			matched |= 1 << i // bit i stands for KnownCipherSuites[i]
 		}
@@ -169,8 +169,8 @@ func matchCipherSuites(word string) model.CipherSuites {
 	return matched
 }
 
-// hasKeyword reports whether an OpenSSL keyword or a suite name selects the suite.
-func hasKeyword(suite model.CipherSuite, keyword string) bool {
+// suiteMatchesKeyword reports whether an OpenSSL keyword or a suite name selects the suite.
+func suiteMatchesKeyword(suite model.CipherSuite, keyword string) bool {
 	isCBC := strings.HasSuffix(suite.Name, "-SHA")
 	switch keyword {
 	case "ALL", "DEFAULT", "HIGH", "ECDH", "ECDHE", "EECDH", "kECDHE", "kEECDH":

@@ -42,12 +42,12 @@ func (g *GlobalConfig) readTrustedProxies(keys *reader) {
 	}
 	g.TrustedProxies.AllowUnderscores = keys.getBool("enable-underscores-in-headers") || g.TrustedProxies.AllowDots
 
-	g.readProxyRanges(keys)
+	g.readTrustedProxyRanges(keys)
 }
 
-// readProxyRanges replaces the default ranges of trusted proxies if proxy-real-ip-cidr is set. If the key is empty or
+// readTrustedProxyRanges replaces the default ranges of trusted proxies if proxy-real-ip-cidr is set. If the key is empty or
 // invalid, no proxy is trusted.
-func (g *GlobalConfig) readProxyRanges(keys *reader) {
+func (g *GlobalConfig) readTrustedProxyRanges(keys *reader) {
 	const key = "proxy-real-ip-cidr"
 	if _, isSet := g.data[key]; !isSet {
 		return
@@ -109,7 +109,7 @@ func (r *reader) readHSTS() string {
 		r.reportProblem("hsts-max-age", "write a number of seconds")
 		maxAge = oneYear
 	case err != nil: // Helm renders an unquoted number as 3.14496e+07
-		r.reportHint("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
+		r.reportProblemSharedWithNginx("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
 	}
 
 	value := "max-age=" + maxAge
@@ -132,7 +132,7 @@ func (r *reader) readHSTS() string {
 func (g *GlobalConfig) loadHeaders(keys *reader, key string) (headers []model.Header, refused bool) {
 	configMap, err := model.ParseObjectName(keys.getString(key))
 	if err != nil {
-		keys.reportHint(key, "write the namespace and the name of a ConfigMap, as in default/headers")
+		keys.reportProblemSharedWithNginx(key, "write the namespace and the name of a ConfigMap, as in default/headers")
 	}
 
 	data, refused := g.loadConfigMap("key "+key, configMap)

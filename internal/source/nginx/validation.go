@@ -13,20 +13,20 @@ import (
 // applies those values, because earlier versions did. This file reports the difference. The observed behavior is
 // recorded in test/nginxoracle.
 
-// reaction describes what ingress-nginx does when it rejects a value. The text is used in findings.
-type reaction string
+// nginxReaction describes what ingress-nginx does when it rejects a value. The text is used in findings.
+type nginxReaction string
 
 const (
-	reactionIgnoreValue reaction = "ignores this value"
-	reactionDropIngress reaction = "does not serve an Ingress with this value"
-	reactionSkipAuth    reaction = "ignores auth-url beside this value"
+	reactionIgnoreValue nginxReaction = "ignores this value"
+	reactionDropIngress nginxReaction = "does not serve an Ingress with this value"
+	reactionSkipAuth    nginxReaction = "ignores auth-url beside this value"
 )
 
 // validationRule describes which values ingress-nginx accepts for some annotations.
 type validationRule struct {
-	names    string // space-separated
-	accepts  func(value string) bool
-	reaction reaction
+	annotationNames string // space-separated
+	accepts         func(value string) bool
+	reaction        nginxReaction
 }
 
 // regexValidator returns a function that reports whether a whole value matches pattern. The pattern is compiled on
@@ -54,13 +54,13 @@ const (
 )
 
 var (
-	isValidServer = regexValidator(`\s*[-\w.~/:` + regexp.QuoteMeta(regexChars) + `]*\s*`)
-	isValidURL    = charsetValidator(urlChars + " ")
+	isValidServerName = regexValidator(`\s*[-\w.~/:` + regexp.QuoteMeta(regexChars) + `]*\s*`)
+	isValidURL        = charsetValidator(urlChars + " ")
 )
 
 // isValidServerList reports whether every entry of a comma-separated list is a valid server name.
 func isValidServerList(list string) bool {
-	return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isValidServer(name) })
+	return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isValidServerName(name) })
 }
 
 // validationRules mirrors the annotation validation of ingress-nginx. It omits the annotations for which both
@@ -72,7 +72,7 @@ var validationRules = []validationRule{
 		regexValidator(`[-+]?\d+`), reactionDropIngress},
 	{"permanent-redirect temporal-redirect", charsetValidator(urlChars), reactionDropIngress},
 	{"x-forwarded-prefix", charsetValidator("$ "), reactionDropIngress},
-	{"upstream-vhost", isValidServer, reactionDropIngress},
+	{"upstream-vhost", isValidServerName, reactionDropIngress},
 	{"server-alias", isValidServerList, reactionDropIngress},
 	{"upstream-hash-by", regexValidator(`[-\w${} ]*`), reactionDropIngress},
 	{"load-balance", regexValidator(`\s*(round_robin|chash|chashsubset|sticky_balanced|sticky_persistent|ewma)\s*`),
@@ -93,7 +93,7 @@ var validationRules = []validationRule{
 	{"auth-signin-redirect-param session-cookie-path", isValidURL, reactionIgnoreValue},
 	{"auth-cache-key", regexValidator(`[-\w${} ]*`), reactionIgnoreValue},
 	{"rewrite-target app-root", charsetValidator("$"), reactionIgnoreValue},
-	{"mirror-target mirror-host proxy-ssl-name", isValidServer, reactionIgnoreValue},
+	{"mirror-target mirror-host proxy-ssl-name", isValidServerName, reactionIgnoreValue},
 	{"cors-allow-origin", regexValidator(`[^\r\n]*`), reactionIgnoreValue},
 	{"cors-allow-headers", regexValidator(`[-\w, ]*`), reactionIgnoreValue},
 	{"cors-allow-methods", regexValidator(`( *[A-Za-z]+ *,? *)+`), reactionIgnoreValue},
@@ -112,13 +112,13 @@ var validationRules = []validationRule{
 
 // isValidationEnabled reports whether the class was taken over from an ingress-nginx that validated annotations.
 func (r *reader) isValidationEnabled() bool {
-	return r.class != nil && !r.class.Flags.NoAnnotationValidation
+	return r.takenOverClass != nil && !r.takenOverClass.Flags.NoAnnotationValidation
 }
 
 // reportRejectedValues reports the annotation values that ingress-nginx rejects, because it then behaves differently
 // from minato.
 func (r *reader) reportRejectedValues() {
-	if !r.isValidationEnabled() || r.class.MaybeOtherController {
+	if !r.isValidationEnabled() || r.takenOverClass.MaybeOtherController {
 		return
 	}
 
@@ -127,7 +127,7 @@ func (r *reader) reportRejectedValues() {
 		if !hasPrefix {
 			continue
 		}
-		i := slices.IndexFunc(validationRules, func(rule validationRule) bool { return containsWord(rule.names, name) })
+		i := slices.IndexFunc(validationRules, func(rule validationRule) bool { return containsWord(rule.annotationNames, name) })
 		if i < 0 {
 			continue
 		}
@@ -142,7 +142,7 @@ func (r *reader) reportRejectedValues() {
 			continue
 		}
 		// ingress-nginx only ignores the value, and minato already has a finding about it.
-		if rule.reaction == reactionIgnoreValue && slices.Contains(r.reportedNames, name) {
+		if rule.reaction == reactionIgnoreValue && slices.Contains(r.namesWithFindings, name) {
 			continue
 		}
 		r.reportProblem(name, "unlike minato, ingress-nginx 1.15 %s", rule.reaction)

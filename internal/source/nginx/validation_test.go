@@ -6,7 +6,7 @@ import "testing"
 func TestEveryValidationRefusesSomething(t *testing.T) {
 	for _, v := range validationRules {
 		if v.accepts("A;\nB") {
-			t.Errorf("%s: a value with a semicolon and two lines is accepted", v.names)
+			t.Errorf("%s: a value with a semicolon and two lines is accepted", v.annotationNames)
 		}
 	}
 }
