@@ -20,22 +20,22 @@ import (
 func (r *ruleReader) recordKongAnnotations(annotations map[string]string) {
 	for key := range annotations {
 		if strings.HasPrefix(key, "konghq.com/") {
-			r.ignored = append(r.ignored, "the annotation "+key)
+			r.ignoredSettings = append(r.ignoredSettings, "the annotation "+key)
 		}
 	}
-	slices.Sort(r.ignored)
+	slices.Sort(r.ignoredSettings)
 }
 
 // parsedAnnotations holds the access control annotations of an object, and the annotations that minato ignores.
 type parsedAnnotations struct {
-	restrictionTitles []string                  // restrictions that minato cannot enforce, as "the annotation NAME"
-	serveUnprotected  bool                      // model.ServeUnprotectedAnnotation is enabled
-	rawSourceRanges   string                    // comma-separated CIDRs of the clients that may use a Gateway
-	ignored           *model.IgnoredAnnotations // nil if no annotation is ignored
+	unenforceableRestrictions []string                  // restrictions that minato cannot enforce, as "the annotation NAME"
+	serveUnprotected          bool                      // model.ServeUnprotectedAnnotation is enabled
+	rawSourceRanges           string                    // comma-separated CIDRs of the clients that may use a Gateway
+	ignored                   *model.IgnoredAnnotations // nil if no annotation is ignored
 }
 
-// sourceRangesLookalike matches common misspellings of the source ranges annotation, such as one without ".beta".
-var sourceRangesLookalike = regexp.MustCompile(`(?i)(load.?balancer|lb).?source.?ranges?$`)
+// misspelledSourceRangesPattern matches common misspellings of the source ranges annotation, such as one without ".beta".
+var misspelledSourceRangesPattern = regexp.MustCompile(`(?i)(load.?balancer|lb).?source.?ranges?$`)
 
 // readAnnotations parses the annotations in metadata and spec.infrastructure. It returns nil if none is relevant.
 // restrictsAccess reports whether an annotation asks some other controller to restrict access.
@@ -60,19 +60,19 @@ func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, val
 	// the correct annotation has the same value.
 	for _, annotations := range []map[string]string{metadata, infrastructure} {
 		for key, value := range annotations {
-			misspelled := key != rangesKey && sourceRangesLookalike.MatchString(key) && u.GetKind() == model.KindGateway
+			misspelled := key != rangesKey && misspelledSourceRangesPattern.MatchString(key) && u.GetKind() == model.KindGateway
 			ranges := strings.TrimSpace(value)
 			switch {
 			case misspelled && ranges != "" && ranges != parsed.rawSourceRanges:
-				parsed.restrictionTitles = append(parsed.restrictionTitles, "the annotation "+key+" (write "+rangesKey+")")
+				parsed.unenforceableRestrictions = append(parsed.unenforceableRestrictions, "the annotation "+key+" (write "+rangesKey+")")
 			case restrictsAccess(key, value):
-				parsed.restrictionTitles = append(parsed.restrictionTitles, "the annotation "+key)
+				parsed.unenforceableRestrictions = append(parsed.unenforceableRestrictions, "the annotation "+key)
 			}
 		}
 	}
-	slices.Sort(parsed.restrictionTitles)
+	slices.Sort(parsed.unenforceableRestrictions)
 
-	hasAccessControl := len(parsed.restrictionTitles) > 0 || parsed.serveUnprotected || parsed.rawSourceRanges != ""
+	hasAccessControl := len(parsed.unenforceableRestrictions) > 0 || parsed.serveUnprotected || parsed.rawSourceRanges != ""
 	if !hasAccessControl && parsed.ignored == nil {
 		return nil
 	}

@@ -13,45 +13,45 @@ import (
 )
 
 // commitRoute writes the route to the snapshot, or removes it, and updates the route counts of its listeners.
-func (j *join) commitRoute(exists bool) {
-	old := j.out.Route(j.Ref)
+func (j *resolveJob) commitRoute(exists bool) {
+	old := j.snapshot.Route(j.Ref)
 
 	var route *model.Route
 	var groups []model.ObjectRef
 	if exists {
-		route, groups = j.joinRoute()
+		route, groups = j.resolveRoute()
 		route.Parents = j.graph.interned.routeParents.intern(route.Parents)
 	}
 	j.graph.setGroups(j.vertex, groups...)
 
 	var changed bool
-	j.out.Routes, changed = putIfChanged(j.out.Routes, j.Ref, route)
+	j.snapshot.Routes, changed = putIfChanged(j.snapshot.Routes, j.Ref, route)
 	if !changed {
 		return
 	}
 
 	// Gateways and policies read this route through its groups, so they must be joined again.
 	j.graph.invalidateAll(groups)
-	j.countAttachedRoutes(old.Listeners(), -1)
-	j.countAttachedRoutes(route.Listeners(), +1)
+	j.adjustAttachedRouteCounts(old.Listeners(), -1)
+	j.adjustAttachedRouteCounts(route.Listeners(), +1)
 }
 
-// countAttachedRoutes adds delta to the number of routes that are attached to each of the listeners.
-func (j *join) countAttachedRoutes(listeners []model.ListenerRef, delta int) {
+// adjustAttachedRouteCounts adds delta to the number of routes that are attached to each of the listeners.
+func (j *resolveJob) adjustAttachedRouteCounts(listeners []model.ListenerRef, delta int) {
 	for _, l := range listeners {
-		count, _ := j.out.AttachedRoutes.Get(l)
+		count, _ := j.snapshot.AttachedRoutes.Get(l)
 		count += delta
 		if count == 0 {
-			j.out.AttachedRoutes = j.out.AttachedRoutes.Delete(l)
+			j.snapshot.AttachedRoutes = j.snapshot.AttachedRoutes.Delete(l)
 		} else {
-			j.out.AttachedRoutes = j.out.AttachedRoutes.Set(l, count)
+			j.snapshot.AttachedRoutes = j.snapshot.AttachedRoutes.Set(l, count)
 		}
 	}
 }
 
-// joinRoute attaches the route to its parents and resolves its backends. It also returns the dependency groups that
+// resolveRoute attaches the route to its parents and resolves its backends. It also returns the dependency groups that
 // the route belongs to.
-func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
+func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 	route := &model.Route{
 		ObjectMeta: j.spec.ObjectMeta,
 		Hostnames:  j.route.hostnames,
@@ -59,19 +59,19 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 		Parents:    make([]model.RouteParent, len(j.route.parents)),
 	}
 
-	resolver := backendResolver{join: j}
+	resolver := backendResolver{resolveJob: j}
 	refusals := j.attachToParents(route, &resolver)
 	if !route.IsServed() {
 		return route, nil
 	}
 
 	// With TakeOverAll, the routes of other controllers are joined too, but with fewer checks.
-	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.out.Gateway(p.Gateway)) }
-	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(route.Parents, isMinatoParent)
+	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.snapshot.Gateway(p.Gateway)) }
+	j.isForOtherController = j.TakeOverAll && !slices.ContainsFunc(route.Parents, isMinatoParent)
 
 	routeFindings := ptr.Deref(j.route.findings, findings{})
 	// Clipped, so that appending never changes the stored findings.
-	resolver.unresolved = slices.Clip(routeFindings.unresolved)
+	resolver.unresolvedRefs = slices.Clip(routeFindings.unresolvedRefs)
 	route.Rules = resolver.resolveRules(route.Rules)
 	j.failRestrictedRules(route.Rules, &routeFindings)
 	if reflect.DeepEqual(route.Rules, j.route.rules) {
@@ -81,16 +81,16 @@ func (j *join) joinRoute() (*model.Route, []model.ObjectRef) {
 	for i := range route.Parents {
 		parent := &route.Parents[i]
 		if parent.Served {
-			conditions := j.routeConditions(routeFindings, refusals[i], resolver.unresolved)
+			conditions := j.routeConditions(routeFindings, refusals[i], resolver.unresolvedRefs)
 			parent.Conditions = j.graph.interned.conditions.intern(conditions)
 		}
 	}
-	return route, resolver.groups
+	return route, resolver.dependencyGroups
 }
 
 // attachToParents fills in route.Parents, and tells the resolver how the listeners reach the backends. For each
 // parent, it returns the reason why that parent refuses the route, or nil.
-func (j *join) attachToParents(route *model.Route, resolver *backendResolver) []*problem {
+func (j *resolveJob) attachToParents(route *model.Route, resolver *backendResolver) []*problem {
 	refusals := make([]*problem, len(route.Parents))
 	for i, ref := range j.route.parents {
 		parent := j.lookupParent(ref)
@@ -112,9 +112,9 @@ func (j *join) attachToParents(route *model.Route, resolver *backendResolver) []
 			// The Gateway finds its TCP and UDP routes through a group. For all other routes, the proxy itself connects to the
 			// backends, unless the listener passes TLS through.
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
-				resolver.groups = append(resolver.groups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: parent.gateway})
+				resolver.dependencyGroups = append(resolver.dependencyGroups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: parent.gateway})
 			} else if !l.passthrough {
-				resolver.proxyConnects = true
+				resolver.proxyDialsBackends = true
 			}
 		}
 	}
@@ -122,10 +122,10 @@ func (j *join) attachToParents(route *model.Route, resolver *backendResolver) []
 }
 
 // routeConditions returns the status conditions of the route for one parent. refusal is nil if the route is attached.
-func (j *join) routeConditions(routeFindings findings, refusal *problem, unresolved problems) model.Conditions {
-	conditions := model.Conditions{j.acceptedCondition(routeFindings.ignored...), j.resolvedRefsCondition(unresolved)}
+func (j *resolveJob) routeConditions(routeFindings findings, refusal *problem, unresolved problems) model.Conditions {
+	conditions := model.Conditions{j.acceptedCondition(routeFindings.ignoredSettings...), j.resolvedRefsCondition(unresolved)}
 
-	dropped := routeFindings.dropped
+	dropped := routeFindings.droppedRules
 	switch {
 	case refusal != nil:
 		conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
@@ -140,7 +140,7 @@ func (j *join) routeConditions(routeFindings findings, refusal *problem, unresol
 }
 
 // lookupParent resolves a parentRef. It never returns nil: an unusable parent has an unservedReason.
-func (j *join) lookupParent(ref model.ParentRef) *routeParent {
+func (j *resolveJob) lookupParent(ref model.ParentRef) *routeParent {
 	if ref.Group != model.GatewayGroup || (ref.Kind != model.KindGateway && ref.Kind != model.KindListenerSet) {
 		return &routeParent{unservedReason: fmt.Sprintf("the parent %s %s is neither a Gateway nor a ListenerSet",
 			qualifiedKind(ref.Group, ref.Kind), ref.ObjectName)}
@@ -150,18 +150,18 @@ func (j *join) lookupParent(ref model.ParentRef) *routeParent {
 	switch {
 	case v == nil:
 		return &routeParent{unservedReason: fmt.Sprintf("there is no %s", ref.ObjectRef)}
-	case v.parent == nil && v.listenerSet == nil: // a Gateway whose join has panicked
+	case v.asRouteParent == nil && v.listenerSet == nil: // a Gateway whose join has panicked
 		return &routeParent{unservedReason: fmt.Sprintf("%s is set aside", ref.ObjectRef)}
-	case v.parent == nil: // a ListenerSet that no Gateway has joined
+	case v.asRouteParent == nil: // a ListenerSet that no Gateway has joined
 		return &routeParent{unservedReason: fmt.Sprintf("the Gateway of %s does not exist", ref.ObjectRef)}
 	default:
-		return v.parent
+		return v.asRouteParent
 	}
 }
 
 // findAcceptingListeners returns the listeners of a parent that accept the route, or the reason why none does. If none
 // does because of allowedRoutes, status.NamespaceRefused says whether a listener refused the route's namespace.
-func (j *join) findAcceptingListeners(status *model.RouteParent, parent *routeParent) ([]listenerSummary, *problem) {
+func (j *resolveJob) findAcceptingListeners(status *model.RouteParent, parent *routeParent) ([]listenerSummary, *problem) {
 	ref := status.Ref
 	protocolMatches := func(l listenerSummary) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
 

@@ -12,14 +12,14 @@ import (
 
 // backendResolver resolves the backendRefs of one route.
 type backendResolver struct {
-	*join
-	proxyConnects bool              // the proxy opens its own connections to the backends, so BackendTLSPolicies apply
-	unresolved    problems          // reported in the route's ResolvedRefs condition
-	groups        []model.ObjectRef // dependency groups that the route belongs to
+	*resolveJob
+	proxyDialsBackends bool              // the proxy opens its own connections to the backends, so BackendTLSPolicies apply
+	unresolvedRefs     problems          // reported in the route's ResolvedRefs condition
+	dependencyGroups   []model.ObjectRef // dependency groups that the route belongs to
 }
 
 // lookupService returns a Service, or nil if it does not exist, and records the dependency on it.
-func (j *join) lookupService(name model.ServiceName) *model.Service {
+func (j *resolveJob) lookupService(name model.ServiceName) *model.Service {
 	j.dependOn(model.ObjectRef{Kind: KindService, ObjectName: name})
 	return j.Service(name)
 }
@@ -76,7 +76,7 @@ func (b *backendResolver) resolveBackend(backend *model.RouteBackend, timeouts m
 
 	finding := code.Findingf("%s", p.message).CausedBy(backend.Kind, backend.Service)
 	backend.Problem = &finding
-	b.unresolved.add(p)
+	b.unresolvedRefs.add(p)
 }
 
 // findServicePort returns the Service port that a backend refers to, or the reason why the route cannot use it.
@@ -117,7 +117,7 @@ func (b *backendResolver) findServicePort(backend *model.RouteBackend) (model.Po
 // chooseProtocol sets the protocol and TLS settings that the proxy uses for a backend. They follow from the port's
 // appProtocol and BackendTLSPolicy.
 func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model.Port) *problem {
-	if !b.proxyConnects {
+	if !b.proxyDialsBackends {
 		return nil
 	}
 
@@ -152,12 +152,12 @@ func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model
 // findTLSPolicy returns the settings of the oldest BackendTLSPolicy that targets the named port. It falls back to the
 // oldest policy for the whole Service, and returns nil if there is none.
 func (b *backendResolver) findTLSPolicy(service model.ServiceName, portName string) *backendTLS {
-	policies := b.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
+	policies := b.groupMembersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
 
 	// Add the route to the Service's group of TLS routes. The policies find their ancestor Gateways through that group.
-	routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: service}
-	if len(policies) > 0 && !slices.Contains(b.groups, routes) {
-		b.groups = append(b.groups, routes)
+	routes := model.ObjectRef{Kind: groupBackendTLSRoutes, ObjectName: service}
+	if len(policies) > 0 && !slices.Contains(b.dependencyGroups, routes) {
+		b.dependencyGroups = append(b.dependencyGroups, routes)
 	}
 
 	for _, section := range []string{portName, ""} {

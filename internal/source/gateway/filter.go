@@ -47,7 +47,7 @@ func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, policy *model.RoutePo
 		case f.Type == v1.HTTPRouteFilterResponseHeaderModifier && f.ResponseHeaderModifier != nil:
 			policy.ResponseHeaders = r.readHeaderFilter(f.ResponseHeaderModifier)
 			if slices.ContainsFunc(f.ResponseHeaderModifier.Remove, isDateHeader) {
-				r.ignored = append(r.ignored, "the removal of header Date, which every response has")
+				r.ignoredSettings = append(r.ignoredSettings, "the removal of header Date, which every response has")
 			}
 		case f.Type == v1.HTTPRouteFilterRequestRedirect && f.RequestRedirect != nil:
 			policy.Redirect = r.readRedirect(f.RequestRedirect, matches)
@@ -121,7 +121,7 @@ func (r *ruleReader) readHeaderFilter(api *v1.HTTPHeaderFilter) []model.Header {
 		case !isValidHeaderName(change.Name) || !httpguts.ValidHeaderFieldValue(value):
 			r.failUnsupported("header %q has a name or a value that HTTP does not allow", change.Name)
 		case strings.Contains(connectionHeaders, " "+strings.ToLower(change.Name)+" "):
-			r.ignored = append(r.ignored, "the change of header "+change.Name+", which the proxy writes itself")
+			r.ignoredSettings = append(r.ignoredSettings, "the change of header "+change.Name+", which the proxy writes itself")
 		default:
 			change.Value = literalTemplate(value)
 			change.Always = true

@@ -14,7 +14,7 @@ import (
 )
 
 // commitClass writes the GatewayClass to the snapshot, or removes it.
-func (j *join) commitClass(exists bool) {
+func (j *resolveJob) commitClass(exists bool) {
 	var class *model.GatewayClass
 	if exists {
 		// Depend on the Gateways of this class, so that InUse stays up to date.
@@ -33,7 +33,7 @@ func (j *join) commitClass(exists bool) {
 	}
 
 	var changed bool
-	j.out.Classes, changed = putIfChanged(j.out.Classes, j.Ref.Name, class)
+	j.snapshot.Classes, changed = putIfChanged(j.snapshot.Classes, j.Ref.Name, class)
 	if changed {
 		j.graph.Invalidate(j.Ref)
 	}
@@ -49,9 +49,9 @@ type routeParent struct {
 }
 
 // setParent updates the routeParent of a Gateway or ListenerSet, and invalidates its routes if that is a change.
-func (j *join) setParent(v *vertex, parent *routeParent) {
-	if !reflect.DeepEqual(v.parent, parent) {
-		v.parent = parent
+func (j *resolveJob) setParent(v *vertex, parent *routeParent) {
+	if !reflect.DeepEqual(v.asRouteParent, parent) {
+		v.asRouteParent = parent
 		j.graph.Invalidate(v.Ref)
 	}
 }
@@ -68,14 +68,14 @@ func (s *spec) parentGateway() model.ObjectName {
 }
 
 // commitGateway writes the Gateway and its ListenerSets to the snapshot, or removes them.
-func (j *join) commitGateway(exists bool) {
+func (j *resolveJob) commitGateway(exists bool) {
 	name := j.Ref.ObjectName
 	listenerSets := j.graph.groupMembers[model.ObjectRef{Kind: groupListenerSets, ObjectName: name}]
 
 	var g *model.Gateway
 	if exists {
-		g = j.joinGateway()
-		reuseUnchangedListeners(g, j.out.Gateway(name))
+		g = j.resolveGateway()
+		reuseUnchangedListeners(g, j.snapshot.Gateway(name))
 	} else {
 		// Leave all groups, and detach the routes of the Gateway and of its ListenerSets.
 		j.graph.setGroups(j.vertex)
@@ -85,7 +85,7 @@ func (j *join) commitGateway(exists bool) {
 		}
 	}
 
-	j.out.Gateways, _ = putIfChanged(j.out.Gateways, name, g)
+	j.snapshot.Gateways, _ = putIfChanged(j.snapshot.Gateways, name, g)
 }
 
 // reuseUnchangedListeners replaces each unchanged listener of g with the pointer from the old Gateway. The proxy keeps
@@ -114,15 +114,15 @@ func reuseUnchangedListeners(g, old *model.Gateway) {
 	}
 }
 
-// joinGateway resolves the class, settings, listeners and ports of the Gateway, and computes its conditions.
-func (j *join) joinGateway() *model.Gateway {
+// resolveGateway resolves the class, settings, listeners and ports of the Gateway, and computes its conditions.
+func (j *resolveJob) resolveGateway() *model.Gateway {
 	name := j.Ref.ObjectName
 	g := &model.Gateway{ObjectMeta: j.spec.ObjectMeta, Class: string(j.gateway.GatewayClassName)}
-	listenerSets := j.membersByAge(model.ObjectRef{Kind: groupListenerSets, ObjectName: name})
+	listenerSets := j.groupMembersByAge(model.ObjectRef{Kind: groupListenerSets, ObjectName: name})
 	groups := []model.ObjectRef{newObjectRef(groupGateways, "", g.Class)}
 
 	j.dependOn(newObjectRef(model.KindGatewayClass, "", g.Class))
-	class, _ := j.out.Classes.Get(g.Class)
+	class, _ := j.snapshot.Classes.Get(g.Class)
 	if class != nil {
 		g.Controller = class.Controller
 		g.Served = class.Served
@@ -139,21 +139,21 @@ func (j *join) joinGateway() *model.Gateway {
 	}
 
 	// With TakeOverAll, the Gateways of other controllers are joined too, but with fewer checks.
-	j.forOtherController = j.TakeOverAll && !isMinatoGateway(g)
-	refusal := j.readSettings(g, class)
-	gatewayListeners := j.joinListeners(g, listenerSets, refusal)
+	j.isForOtherController = j.TakeOverAll && !isMinatoGateway(g)
+	refusal := j.readGatewaySettings(g, class)
+	gatewayListeners := j.resolveListeners(g, listenerSets, refusal)
 
-	groups = append(groups, j.joinPorts(g)...)
+	groups = append(groups, j.resolvePorts(g)...)
 	j.graph.setGroups(j.vertex, groups...)
-	offerHTTP3(j, g)
+	enableHTTP3(j, g)
 
 	g.Conditions = j.gatewayConditions(g, gatewayListeners, refusal)
 	return g
 }
 
-// joinListeners fills in the listeners and ListenerSets of g, and returns the listeners of the Gateway's own spec.
+// resolveListeners fills in the listeners and ListenerSets of g, and returns the listeners of the Gateway's own spec.
 // refusal is the reason why the whole Gateway is not accepted, or nil.
-func (j *join) joinListeners(g *model.Gateway, listenerSets []*vertex, refusal *problem) *listenerList {
+func (j *resolveJob) resolveListeners(g *model.Gateway, listenerSets []*vertex, refusal *problem) *listenerList {
 	gatewayListeners := j.readListeners(j.vertex, j.gateway.Listeners)
 	setListeners := j.readListenerSets(listenerSets)
 
@@ -208,9 +208,9 @@ func unservedReason(g *model.Gateway) string {
 	return fmt.Sprintf("%s has the class %s, which belongs to %s", g.Ref, g.Class, g.Controller)
 }
 
-// readSettings fills in the infrastructure, source ranges, addresses and parameters of g. It returns the reason why
+// readGatewaySettings fills in the infrastructure, source ranges, addresses and parameters of g. It returns the reason why
 // the whole Gateway is not accepted, or nil.
-func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *problem {
+func (j *resolveJob) readGatewaySettings(g *model.Gateway, class *model.GatewayClass) *problem {
 	infrastructure := ptr.Deref(j.gateway.Infrastructure, v1.GatewayInfrastructure{})
 	g.Labels = toStringMap(infrastructure.Labels)
 	g.Annotations = toStringMap(infrastructure.Annotations)
@@ -233,7 +233,7 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 		}
 	}
 
-	if !j.forOtherController {
+	if !j.isForOtherController {
 		refusals = append(refusals, j.readParameters(g, infrastructure.ParametersRef)...)
 	}
 	if g.IsInternal() && len(g.Addresses) > 0 {
@@ -245,7 +245,7 @@ func (j *join) readSettings(g *model.Gateway, class *model.GatewayClass) *proble
 	}
 
 	// Another controller may support what minato refuses, so its Gateways are never refused.
-	if j.forOtherController || len(refusals) == 0 {
+	if j.isForOtherController || len(refusals) == 0 {
 		return nil
 	}
 	return &problem{reason: refusals[0].reason, message: refusals.String()}
@@ -264,7 +264,7 @@ func toStringMap[K, V ~string](api map[K]V) map[string]string {
 
 // readListenerSets returns the listeners of each ListenerSet. A set that the Gateway's allowedListeners does not allow
 // gets an empty list with a refusedReason.
-func (j *join) readListenerSets(sets []*vertex) []*listenerList {
+func (j *resolveJob) readListenerSets(sets []*vertex) []*listenerList {
 	allowed := namespaceFilter{from: v1.NamespacesFromNone, ownNamespace: j.Ref.Namespace}
 	if api := j.gateway.AllowedListeners; api != nil && api.Namespaces != nil {
 		allowed.from = ptr.Deref(api.Namespaces.From, allowed.from)
@@ -293,7 +293,7 @@ func (j *join) readListenerSets(sets []*vertex) []*listenerList {
 
 // gatewayConditions returns the status conditions of the Gateway. It also sets g.ClientCertificate, because the result
 // of that lookup is part of ResolvedRefs.
-func (j *join) gatewayConditions(g *model.Gateway, listeners *listenerList, refusal *problem) model.Conditions {
+func (j *resolveJob) gatewayConditions(g *model.Gateway, listeners *listenerList, refusal *problem) model.Conditions {
 	ignored := j.ignoredGatewaySettings(g, listeners)
 	accepted := j.acceptedCondition(ignored...)
 	if refusal != nil {
@@ -302,7 +302,7 @@ func (j *join) gatewayConditions(g *model.Gateway, listeners *listenerList, refu
 		// The Gateway stays accepted as long as at least one listener is valid.
 		anyValid := slices.ContainsFunc(g.AllListeners(), func(l *model.Listener) bool { return l.Valid })
 		accepted = j.newCondition(model.Accepted, anyValid, string(v1.GatewayReasonListenersNotValid),
-			invalid+ignoredSuffix(ignored))
+			invalid+formatIgnoredSettings(ignored))
 	}
 
 	var unresolved problems
@@ -314,8 +314,8 @@ func (j *join) gatewayConditions(g *model.Gateway, listeners *listenerList, refu
 		unresolved.add(p)
 	}
 	for _, l := range listeners.items {
-		if len(l.unresolved) > 0 {
-			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolved))
+		if len(l.unresolvedRefs) > 0 {
+			unresolved.add(problemf(v1.GatewayReasonListenersNotResolved, "listener %s: %s", l.Ref.Name, l.unresolvedRefs))
 		}
 	}
 
@@ -332,8 +332,8 @@ func (j *join) gatewayConditions(g *model.Gateway, listeners *listenerList, refu
 }
 
 // ignoredGatewaySettings describes the settings of the Gateway that have no effect, for its Accepted condition.
-func (j *join) ignoredGatewaySettings(g *model.Gateway, listeners *listenerList) []string {
-	ignored := append(listeners.restrictions.waivedTitles(), j.describeUnreadableKinds()...)
+func (j *resolveJob) ignoredGatewaySettings(g *model.Gateway, listeners *listenerList) []string {
+	ignored := append(listeners.restrictions.describeWaived(), j.describeUnreadableKinds()...)
 	if j.gateway.DefaultScope == v1.GatewayDefaultScopeAll {
 		ignored = append(ignored, "defaultScope, because routes attach only by parentRefs")
 	}
@@ -366,7 +366,7 @@ func allowsInsecureFallback(c v1.TLSConfig) bool {
 // Gateway is not accepted, or nil.
 func (ls *listenerList) toListenerSet(gatewayRefusal *problem) *model.ListenerSet {
 	owner := ls.owner.spec
-	accepted := owner.acceptedCondition(ls.restrictions.waivedTitles()...)
+	accepted := owner.acceptedCondition(ls.restrictions.describeWaived()...)
 	invalid := ls.describeInvalid()
 	switch {
 	case ls.refusedReason != "":

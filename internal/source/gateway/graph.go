@@ -49,13 +49,13 @@ type Graph struct {
 	objects         map[model.ObjectRef]*vertex
 	dependents      multimap[model.ObjectRef, *vertex] // keyed by the object or group, which need not exist
 	groupMembers    multimap[model.ObjectRef, *vertex]
-	stale           [numPhases]map[*vertex]struct{}
+	staleByPhase    [numPhases]map[*vertex]struct{}
 	unreadableKinds []string // see SetUnreadableKinds
-	interned        internedParts
+	interned        internedRouteValues
 
 	changedStatuses   map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
 	changedConfigMaps map[model.ObjectName]struct{}             // ConfigMaps whose dependents have changed
-	failures          map[*vertex]*guard.PanicError
+	panics            map[*vertex]*guard.PanicError
 }
 
 // vertex is an object in the Graph, together with the results of its last join.
@@ -65,26 +65,26 @@ type vertex struct {
 	dependencies []model.ObjectRef // objects and groups that the last join has read
 	groups       []model.ObjectRef // groups that this object is a member of
 
-	parent      *routeParent // set for a Gateway or ListenerSet
-	tlsSettings *backendTLS  // set for a BackendTLSPolicy
+	asRouteParent *routeParent // set for a Gateway or ListenerSet
+	tlsSettings   *backendTLS  // set for a BackendTLSPolicy
 }
 
 // A group is a named set of objects. A join that depends on a group is repeated when a member is added or removed, so
 // it can depend on objects that do not exist yet. A group is identified by an ObjectRef with one of these kinds.
 const (
-	groupGrants       = "ReferenceGrants in"     // one group per namespace
-	groupGateways     = "Gateways of"            // one group per GatewayClass
-	groupListenerSets = "ListenerSets of"        // one group per Gateway
-	groupStreamRoutes = "TCP and UDP routes of"  // one group per Gateway
-	groupTLSPolicies  = "BackendTLSPolicies of"  // one group per Service
-	groupTLSRoutes    = "routes with TLS to"     // one group per Service that has BackendTLSPolicies
-	groupPortClaims   = "Gateways with the port" // one group per target port
+	groupGrants           = "ReferenceGrants in"     // one group per namespace
+	groupGateways         = "Gateways of"            // one group per GatewayClass
+	groupListenerSets     = "ListenerSets of"        // one group per Gateway
+	groupStreamRoutes     = "TCP and UDP routes of"  // one group per Gateway
+	groupTLSPolicies      = "BackendTLSPolicies of"  // one group per Service
+	groupBackendTLSRoutes = "routes with TLS to"     // one group per Service that has BackendTLSPolicies
+	groupPortClaims       = "Gateways with the port" // one group per target port
 
 	// groupThirdPartyPrefix, followed by a kind, holds the third-party policies that target an object by name.
 	groupThirdPartyPrefix = "policies of vendors for a "
-	// groupSelectors holds the third-party policies with label selectors in a namespace. It also holds the
+	// groupSelectorPolicies holds the third-party policies with label selectors in a namespace. It also holds the
 	// ReferenceGrants that may admit such policies from other namespaces.
-	groupSelectors = "selectors of vendors in"
+	groupSelectorPolicies = "selectors of vendors in"
 	// groupUnreadableKinds has no members. SetUnreadableKinds invalidates it.
 	groupUnreadableKinds = "unread kinds"
 )
@@ -106,7 +106,7 @@ func NewGraph() *Graph {
 		groupMembers:      multimap[model.ObjectRef, *vertex]{},
 		changedStatuses:   map[model.ObjectRef]*model.ReportedStatus{},
 		changedConfigMaps: map[model.ObjectName]struct{}{},
-		failures:          map[*vertex]*guard.PanicError{},
+		panics:            map[*vertex]*guard.PanicError{},
 	}
 }
 
@@ -114,12 +114,12 @@ func NewGraph() *Graph {
 func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	// Routes are numerous, so they share equal statuses and parentRefs to save memory.
 	if obj != nil && obj.route != nil {
-		obj.reported = g.interned.statuses.intern(obj.reported)
+		obj.reportedStatus = g.interned.statuses.intern(obj.reportedStatus)
 		obj.route.parents = g.interned.parentRefs.intern(obj.route.parents)
 		if g.objects[ref] != nil {
 			// Give an updated route a status pointer of its own. The status writer detects changes by pointer, and would
 			// otherwise miss that somebody has restored an old status.
-			obj.reported = new(*obj.reported)
+			obj.reportedStatus = new(*obj.reportedStatus)
 		}
 	}
 
@@ -135,7 +135,7 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	// Only the status has changed, so nothing needs to be joined again.
 	case v != nil && !v.deleted && sameSpec(v.Object, obj):
 		obj.spec = v.spec // keep only one copy in memory
-		g.changedStatuses[ref] = obj.reported
+		g.changedStatuses[ref] = obj.reportedStatus
 		v.Object = obj
 		return
 	default:
@@ -143,10 +143,10 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 			v = new(vertex)
 			g.objects[ref] = v
 		}
-		g.changedStatuses[ref] = obj.reported
+		g.changedStatuses[ref] = obj.reportedStatus
 		v.Object = obj
 		v.deleted = false
-		if groups := obj.staticGroups(); groups != nil {
+		if groups := obj.groupsFromSpec(); groups != nil {
 			g.invalidateAll(v.groups) // the object has changed, even if it stays in the same groups
 			g.setGroups(v, groups...)
 		}
@@ -155,7 +155,7 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	// ListenerSets, ReferenceGrants and third-party policies have no join of their own. Only their dependents are joined
 	// again.
 	if v.listenerSet != nil || v.grant != nil || v.thirdParty != nil {
-		v.parent = nil // a ListenerSet may refer to another Gateway now
+		v.asRouteParent = nil // a ListenerSet may refer to another Gateway now
 		g.Invalidate(ref)
 		if v.deleted {
 			delete(g.objects, ref)
@@ -165,9 +165,9 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	g.markStale(v)
 }
 
-// staticGroups returns the dependency groups that follow from the spec alone. A nil result means that the object's join
+// groupsFromSpec returns the dependency groups that follow from the spec alone. A nil result means that the object's join
 // computes its groups. An empty result means that the object belongs to no group.
-func (s *spec) staticGroups() []model.ObjectRef {
+func (s *spec) groupsFromSpec() []model.ObjectRef {
 	var groups []model.ObjectRef
 	switch {
 	case s.grant != nil:
@@ -175,7 +175,7 @@ func (s *spec) staticGroups() []model.ObjectRef {
 		// A grant for another API group may admit third-party policies from other namespaces.
 		isThirdParty := func(from v1.ReferenceGrantFrom) bool { return from.Group != model.GatewayGroup }
 		if slices.ContainsFunc(s.grant.From, isThirdParty) {
-			groups = append(groups, newObjectRef(groupSelectors, "", s.Ref.Namespace))
+			groups = append(groups, newObjectRef(groupSelectorPolicies, "", s.Ref.Namespace))
 		}
 	case s.thirdParty != nil:
 		return s.thirdParty.targetGroups(s.Ref.Namespace)
@@ -232,10 +232,10 @@ func (g *Graph) markStale(v *vertex) {
 		phase = phasePolicies
 	}
 
-	if g.stale[phase] == nil {
-		g.stale[phase] = map[*vertex]struct{}{}
+	if g.staleByPhase[phase] == nil {
+		g.staleByPhase[phase] = map[*vertex]struct{}{}
 	}
-	g.stale[phase][v] = struct{}{}
+	g.staleByPhase[phase][v] = struct{}{}
 }
 
 // setGroups makes v a member of exactly these groups, and invalidates every group that it enters or leaves.
@@ -258,14 +258,14 @@ func (g *Graph) setGroups(v *vertex, groups ...model.ObjectRef) {
 // Commit joins all stale objects, and updates out with the results that have changed.
 func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	for phase := 0; phase < numPhases; phase++ {
-		stale := g.stale[phase]
-		g.stale[phase] = nil
+		stale := g.staleByPhase[phase]
+		g.staleByPhase[phase] = nil
 		if len(stale) == 0 {
 			continue
 		}
 
 		for v := range stale {
-			g.rejoinObject(&join{Cluster: c, graph: g, vertex: v, out: out})
+			g.resolveObject(&resolveJob{Cluster: c, graph: g, vertex: v, snapshot: out})
 		}
 
 		// Start over, because a join can invalidate an earlier phase. Routes determine the TCP and UDP backends of
@@ -293,21 +293,21 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	}
 }
 
-// rejoinObject joins one object and replaces its recorded dependencies. If the join panics, the object is removed from
+// resolveObject joins one object and replaces its recorded dependencies. If the join panics, the object is removed from
 // the snapshot. Keeping its last version would be unsafe, because that may rely on a revoked ReferenceGrant.
-func (g *Graph) rejoinObject(j *join) {
+func (g *Graph) resolveObject(j *resolveJob) {
 	v := j.vertex
 	// Forget the old dependencies. The join records the current ones through dependOn.
 	for _, ref := range v.dependencies {
 		g.dependents.remove(ref, v)
-		j.markConfigMapChanged(ref)
+		j.markConfigMapUsageChanged(ref)
 	}
 	v.dependencies = nil
-	delete(g.failures, v)
+	delete(g.panics, v)
 
 	failure := guard.Run(func() { j.run(!v.deleted) })
 	if failure != nil {
-		g.failures[v] = failure
+		g.panics[v] = failure
 		j.run(false) // as if the object did not exist
 	}
 
@@ -319,7 +319,7 @@ func (g *Graph) rejoinObject(j *join) {
 
 // Failures calls yield for each object whose join has panicked.
 func (g *Graph) Failures(yield func(*model.ObjectMeta, *guard.PanicError) bool) {
-	for v, failure := range g.failures {
+	for v, failure := range g.panics {
 		if !yield(&v.spec.ObjectMeta, failure) {
 			return
 		}
@@ -360,21 +360,21 @@ func (m multimap[K, V]) remove(key K, v V) {
 	}
 }
 
-// join holds the state for resolving the references of one stale object. Other objects must be read through methods
-// that record the dependency, such as lookupObject and membersByAge.
-type join struct {
+// resolveJob holds the state for resolving the references of one stale object. Other objects must be read through methods
+// that record the dependency, such as lookupObject and groupMembersByAge.
+type resolveJob struct {
 	Cluster
 	*vertex
-	graph *Graph
-	out   *model.GatewayAPI
+	graph    *Graph
+	snapshot *model.GatewayAPI
 
-	// forOtherController is set with TakeOverAll if the object belongs to another controller. That controller may
+	// isForOtherController is set with TakeOverAll if the object belongs to another controller. That controller may
 	// support settings that minato rejects.
-	forOtherController bool
+	isForOtherController bool
 }
 
 // run writes the object to the snapshot, or removes it if exists is false.
-func (j *join) run(exists bool) {
+func (j *resolveJob) run(exists bool) {
 	switch {
 	case j.class != nil:
 		j.commitClass(exists)
@@ -388,22 +388,22 @@ func (j *join) run(exists bool) {
 }
 
 // dependOn records that the object must be joined again when the given object or group changes.
-func (j *join) dependOn(ref model.ObjectRef) {
+func (j *resolveJob) dependOn(ref model.ObjectRef) {
 	if j.graph.dependents.add(ref, j.vertex) {
 		j.dependencies = append(j.dependencies, ref)
-		j.markConfigMapChanged(ref)
+		j.markConfigMapUsageChanged(ref)
 	}
 }
 
-// markConfigMapChanged makes the next Commit check whether a ConfigMap is still in use. It ignores other kinds.
-func (j *join) markConfigMapChanged(ref model.ObjectRef) {
+// markConfigMapUsageChanged makes the next Commit check whether a ConfigMap is still in use. It ignores other kinds.
+func (j *resolveJob) markConfigMapUsageChanged(ref model.ObjectRef) {
 	if ref.Kind == KindConfigMap {
 		j.graph.changedConfigMaps[ref.ObjectName] = struct{}{}
 	}
 }
 
 // lookupObject returns another Gateway API object, or nil if it does not exist, and records the dependency on it.
-func (j *join) lookupObject(ref model.ObjectRef) *vertex {
+func (j *resolveJob) lookupObject(ref model.ObjectRef) *vertex {
 	j.dependOn(ref)
 	if v := j.graph.objects[ref]; v != nil && !v.deleted {
 		return v
@@ -411,8 +411,8 @@ func (j *join) lookupObject(ref model.ObjectRef) *vertex {
 	return nil
 }
 
-// membersByAge returns the members of a group, oldest first, and records the dependency on the group.
-func (j *join) membersByAge(group model.ObjectRef) []*vertex {
+// groupMembersByAge returns the members of a group, oldest first, and records the dependency on the group.
+func (j *resolveJob) groupMembersByAge(group model.ObjectRef) []*vertex {
 	j.dependOn(group)
 	return slices.SortedFunc(maps.Keys(j.graph.groupMembers[group]), func(a, b *vertex) int {
 		return a.CompareAge(&b.spec.ObjectMeta)

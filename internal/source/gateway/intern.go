@@ -33,8 +33,8 @@ func (r *recentValues[T]) intern(v T) T {
 	return v
 }
 
-// internedParts holds the values that a Graph shares between routes.
-type internedParts struct {
+// internedRouteValues holds the values that a Graph shares between routes.
+type internedRouteValues struct {
 	statuses     recentValues[*model.ReportedStatus]
 	parentRefs   recentValues[[]model.ParentRef]
 	routeParents recentValues[[]model.RouteParent]

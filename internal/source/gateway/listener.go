@@ -26,15 +26,15 @@ type listener struct {
 	*model.Listener
 	routeNamespaces namespaceFilter
 
-	refusal         *problem // why the listener is not accepted
-	conflict        *problem
-	unresolved      problems
-	incomplete      bool   // the listener has no usable certificate, or allows no route kind
-	overlappingHost string // hostname of another TLS listener that matches some of the same names
+	refusal                     *problem // why the listener is not accepted
+	conflict                    *problem
+	unresolvedRefs              problems
+	lacksCertificateOrRouteKind bool   // the listener has no usable certificate, or allows no route kind
+	overlappingHost             string // hostname of another TLS listener that matches some of the same names
 }
 
 // readListeners converts and validates the listeners of a Gateway or ListenerSet. It does not check for conflicts.
-func (j *join) readListeners(owner *vertex, api []v1.Listener) *listenerList {
+func (j *resolveJob) readListeners(owner *vertex, api []v1.Listener) *listenerList {
 	list := &listenerList{owner: owner, restrictions: j.findRestrictions(owner.spec)}
 	for _, entry := range api {
 		l := &listener{Listener: &model.Listener{
@@ -83,23 +83,23 @@ func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 		kind := string(k.Kind)
 		switch {
 		case group != model.GatewayGroup || !slices.Contains(supportedKinds, kind):
-			l.unresolved.add(problemf(v1.ListenerReasonInvalidRouteKinds, "protocol %s cannot take routes of the kind %s",
+			l.unresolvedRefs.add(problemf(v1.ListenerReasonInvalidRouteKinds, "protocol %s cannot take routes of the kind %s",
 				l.Protocol, qualifiedKind(group, kind)))
 		case !slices.Contains(l.RouteKinds, kind):
 			l.RouteKinds = append(l.RouteKinds, kind)
 		}
 	}
-	l.incomplete = len(l.RouteKinds) == 0
+	l.lacksCertificateOrRouteKind = len(l.RouteKinds) == 0
 }
 
 // readTLS validates the TLS mode and options of a listener, and looks up its certificates.
-func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
+func (j *resolveJob) readTLS(l *listener, api v1.ListenerTLSConfig) {
 	const invalidReason = string(v1.ListenerReasonInvalidCertificateRef)
 
 	mode := ptr.Deref(api.Mode, v1.TLSModeTerminate)
 	l.Passthrough = mode == v1.TLSModePassthrough && l.Protocol == model.ListenTLS
 	switch {
-	case len(api.Options) > 0 && !j.forOtherController:
+	case len(api.Options) > 0 && !j.isForOtherController:
 		// Options cannot be ignored, because they may restrict access, for example by requiring client certificates.
 		options := slices.Sorted(maps.Keys(api.Options))
 		l.refusal = problemf(v1.ListenerReasonUnsupportedValue, "minato does not know the tls.options %s; remove them",
@@ -113,24 +113,24 @@ func (j *join) readTLS(l *listener, api v1.ListenerTLSConfig) {
 
 	// usable means that the listener has a valid certificate. A Gateway of another controller needs no certificateRefs,
 	// because that controller may get its certificates from elsewhere.
-	usable := j.forOtherController && len(api.CertificateRefs) == 0
+	usable := j.isForOtherController && len(api.CertificateRefs) == 0
 	if len(api.CertificateRefs) == 0 && !usable {
-		l.unresolved.add(problemf(invalidReason, "it needs a certificate; name a Secret in tls.certificateRefs"))
+		l.unresolvedRefs.add(problemf(invalidReason, "it needs a certificate; name a Secret in tls.certificateRefs"))
 	}
 
 	for _, ref := range api.CertificateRefs {
 		cert, p := j.lookupCertificate(l.Ref.Owner, ref, invalidReason)
-		l.unresolved.add(p)
+		l.unresolvedRefs.add(p)
 		usable = usable || p == nil
 		if cert != nil {
 			l.Certificates = append(l.Certificates, cert)
 		}
 	}
-	l.incomplete = l.incomplete || !usable
+	l.lacksCertificateOrRouteKind = l.lacksCertificateOrRouteKind || !usable
 }
 
 // frontendTLSForPort returns the Gateway's client certificate settings for a port: the per-port entry, or the default.
-func (j *join) frontendTLSForPort(port uint16) v1.TLSConfig {
+func (j *resolveJob) frontendTLSForPort(port uint16) v1.TLSConfig {
 	tlsConfig := ptr.Deref(j.gateway.TLS, v1.GatewayTLSConfig{})
 	frontend := ptr.Deref(tlsConfig.Frontend, v1.FrontendTLSConfig{})
 	for _, p := range frontend.PerPort {
@@ -143,7 +143,7 @@ func (j *join) frontendTLSForPort(port uint16) v1.TLSConfig {
 
 // readClientValidation sets up client certificate validation for a listener, if the Gateway asks for it. The listener
 // is refused if none of the CAs is usable.
-func (j *join) readClientValidation(l *listener) {
+func (j *resolveJob) readClientValidation(l *listener) {
 	api := j.frontendTLSForPort(l.Port)
 	if api.Validation == nil {
 		return
@@ -152,7 +152,7 @@ func (j *join) readClientValidation(l *listener) {
 	der, usable, unresolved := j.lookupCAs(api.Validation.CACertificateRefs,
 		string(v1.ListenerReasonInvalidCACertificateKind))
 	l.ClientValidation = &model.ClientValidation{CAs: der, Optional: allowsInsecureFallback(api)}
-	l.unresolved = append(l.unresolved, unresolved...)
+	l.unresolvedRefs = append(l.unresolvedRefs, unresolved...)
 	if !usable {
 		l.refusal = problemf(v1.ListenerReasonNoValidCACertificate, "no CA for client certificates is valid: %s", unresolved)
 	}
@@ -163,8 +163,8 @@ func (l *listener) invalidReason() string {
 	if p := cmp.Or(l.conflict, l.refusal); p != nil {
 		return p.message
 	}
-	if l.incomplete {
-		return l.unresolved.String()
+	if l.lacksCertificateOrRouteKind {
+		return l.unresolvedRefs.String()
 	}
 	return ""
 }
@@ -188,9 +188,9 @@ func (ls *listenerList) setConditions(gatewayRefusal *problem) {
 			reason = l.conflict.reason
 		}
 
-		l.Conditions = model.Conditions{accepted, owner.resolvedRefsCondition(l.unresolved), conflicted}
+		l.Conditions = model.Conditions{accepted, owner.resolvedRefsCondition(l.unresolvedRefs), conflicted}
 		// incomplete has two causes. If the listener allows some route kind, the cause is a missing certificate.
-		l.MissingCertificate = l.incomplete && len(l.RouteKinds) > 0 && gatewayRefusal == nil && refusal == nil
+		l.MissingCertificate = l.lacksCertificateOrRouteKind && len(l.RouteKinds) > 0 && gatewayRefusal == nil && refusal == nil
 
 		message := l.invalidReason()
 		if message == "" && gatewayRefusal != nil {

@@ -89,7 +89,7 @@ func widenMatch(match *model.RouteMatch) bool {
 
 // checkPath reports whether the path of a match or filter is absolute and unambiguous. If not, it fails the rule.
 func (r *ruleReader) checkPath(path string) bool {
-	valid := strings.HasPrefix(path, "/") && !ambiguousPath.MatchString(path)
+	valid := strings.HasPrefix(path, "/") && !ambiguousPathPattern.MatchString(path)
 	if !valid {
 		r.failUnsupported("path %q must begin with a slash, and have no backslash, control character or step such as ..",
 			path)
@@ -97,9 +97,9 @@ func (r *ruleReader) checkPath(path string) bool {
 	return valid
 }
 
-// ambiguousPath matches backslashes, control characters and dot segments, whether escaped or not. Backends disagree on
+// ambiguousPathPattern matches backslashes, control characters and dot segments, whether escaped or not. Backends disagree on
 // the meaning of such paths.
-var ambiguousPath = regexp.MustCompile(
+var ambiguousPathPattern = regexp.MustCompile(
 	`(?i)[\\\x00-\x1f\x7f]|%5c|%[01][0-9a-f]|%7f|(/|%2f)(\.|%2e){1,2}($|/|%2f|;|%3b)`)
 
 // readGRPCMatch converts a GRPCRoute match to a match on the path /service/method. ok is false if part of it is

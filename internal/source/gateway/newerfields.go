@@ -8,9 +8,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// newerFields holds the fields of Gateway API 1.7 that restrict access. A cluster may have those CRDs, although the Go
+// newerAPIFields holds the fields of Gateway API 1.7 that restrict access. A cluster may have those CRDs, although the Go
 // types that this package uses lack the fields.
-type newerFields struct {
+type newerAPIFields struct {
 	Spec struct {
 		Addresses []struct {
 			Routability string `json:"routability"`
@@ -22,11 +22,11 @@ type newerFields struct {
 	} `json:"spec"`
 }
 
-// newerFieldRestrictions describes the newerFields that a Gateway or ListenerSet uses, in the format of
-// restrictions.titlesBySection. Every listener filter counts as a restriction, because the only filter types are
+// newerFieldRestrictions describes the newerAPIFields that a Gateway or ListenerSet uses, in the format of
+// restrictions.descriptionsBySection. Every listener filter counts as a restriction, because the only filter types are
 // authentication and extensions. So does every routability other than the default.
 func newerFieldRestrictions(u *unstructured.Unstructured) map[string][]string {
-	var fields newerFields
+	var fields newerAPIFields
 	var result restrictions
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &fields); err != nil {
 		result.add("", "a routability that is not a text")
@@ -44,5 +44,5 @@ func newerFieldRestrictions(u *unstructured.Unstructured) map[string][]string {
 			result.add(l.Name, "the filters of listener "+l.Name)
 		}
 	}
-	return result.titlesBySection
+	return result.descriptionsBySection
 }

@@ -62,7 +62,7 @@ func IsSupportedKind(apiVersion, kind string) bool {
 // Object is a converted object of one of AllKinds. Its references to other objects are not resolved yet.
 type Object struct {
 	*spec
-	reported *model.ReportedStatus // nil for ReferenceGrants and third-party policies
+	reportedStatus *model.ReportedStatus // nil for ReferenceGrants and third-party policies
 }
 
 // spec holds an object without its status. Exactly one of the pointers from class to thirdParty is set.
@@ -70,10 +70,10 @@ type spec struct {
 	model.ObjectMeta
 	// UnknownFields is an error text that names the fields that Gateway API 1.6 does not have. It is empty if there are
 	// none.
-	UnknownFields     string
-	labels            string              // in selector syntax, so that they can be interned
-	annotations       *parsedAnnotations  // nil if no annotation is relevant
-	newerRestrictions map[string][]string // see newerFieldRestrictions
+	UnknownFields        string
+	labels               string              // in selector syntax, so that they can be interned
+	annotations          *parsedAnnotations  // nil if no annotation is relevant
+	newerAPIRestrictions map[string][]string // see newerFieldRestrictions
 
 	class       *v1.GatewayClassSpec
 	gateway     *v1.GatewaySpec
@@ -129,9 +129,9 @@ func Convert(u *unstructured.Unstructured, restrictsAccess func(key, value strin
 
 	// An unknown field may come from a newer Gateway API version, and may restrict access.
 	if s.UnknownFields != "" && (s.gateway != nil || s.listenerSet != nil) {
-		s.newerRestrictions = newerFieldRestrictions(u)
+		s.newerAPIRestrictions = newerFieldRestrictions(u)
 	}
-	return &Object{spec: s, reported: readStatus(u, ref.Namespace)}, err
+	return &Object{spec: s, reportedStatus: readStatus(u, ref.Namespace)}, err
 }
 
 // decodeSpec decodes the spec field of an object. Unknown fields are no error; they are recorded in s.UnknownFields.
@@ -182,7 +182,7 @@ func (s *spec) acceptedCondition(ignored ...string) model.Condition {
 		ignored = append(slices.Clip(ignored), s.UnknownFields)
 	}
 
-	message := "accepted by minato" + ignoredSuffix(ignored)
+	message := "accepted by minato" + formatIgnoredSettings(ignored)
 	if s.IgnoredAnnotations != nil && len(s.IgnoredAnnotations.Metadata) > 0 {
 		message += "; " + strings.Join(s.IgnoredAnnotations.Metadata.Texts(), "; ")
 	}
@@ -190,8 +190,8 @@ func (s *spec) acceptedCondition(ignored ...string) model.Condition {
 	return s.newCondition(model.Accepted, true, model.Accepted, message)
 }
 
-// ignoredSuffix formats the ignored settings for the end of a condition message. It returns "" if there are none.
-func ignoredSuffix(ignored []string) string {
+// formatIgnoredSettings formats the ignored settings for the end of a condition message. It returns "" if there are none.
+func formatIgnoredSettings(ignored []string) string {
 	if len(ignored) == 0 {
 		return ""
 	}

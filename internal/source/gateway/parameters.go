@@ -15,7 +15,7 @@ import (
 // parameterSources collects the ConfigMaps that the parametersRefs of a GatewayClass and a Gateway refer to.
 type parameterSources struct {
 	configMaps  []nginx.ParameterMap
-	pending     bool     // at least one of the ConfigMaps is still being fetched
+	isLoading   bool     // at least one of the ConfigMaps is still being fetched
 	invalidRefs problems // references that cannot refer to a ConfigMap
 }
 
@@ -29,7 +29,7 @@ func IsInvalidName(n model.ObjectName) bool {
 
 // addConfigMap looks up the target of a parametersRef, and returns the new entry so that the caller can adjust it. It
 // returns nil if the reference is invalid.
-func (p *parameterSources) addConfigMap(j *join, target model.ObjectRef) *nginx.ParameterMap {
+func (p *parameterSources) addConfigMap(j *resolveJob, target model.ObjectRef) *nginx.ParameterMap {
 	if target.Kind != KindConfigMap || IsInvalidName(target.ObjectName) {
 		p.invalidRefs.add(problemf(v1.GatewayReasonInvalidParameters, "minato does not read %s; let parametersRef name a "+
 			`ConfigMap, with the group "" and, in a GatewayClass, with its namespace`, target))
@@ -39,12 +39,12 @@ func (p *parameterSources) addConfigMap(j *join, target model.ObjectRef) *nginx.
 	j.dependOn(target)
 	configMap, loaded := j.Parameters(target.ObjectName)
 	p.configMaps = append(p.configMaps, configMap)
-	p.pending = p.pending || !loaded
+	p.isLoading = p.isLoading || !loaded
 	return &p.configMaps[len(p.configMaps)-1]
 }
 
 // classParameters looks up the parametersRef of a GatewayClass. class may be nil.
-func (j *join) classParameters(class *vertex) parameterSources {
+func (j *resolveJob) classParameters(class *vertex) parameterSources {
 	var sources parameterSources
 	if class != nil && class.class.ParametersRef != nil {
 		ref := class.class.ParametersRef
@@ -72,10 +72,10 @@ func (p *parameterSources) parseConfig() (*model.ProxyConfig, problems) {
 
 // classConditions validates the parameters of a served GatewayClass and returns its conditions. While the ConfigMap is
 // still being fetched, the class keeps its previous conditions.
-func (j *join) classConditions() model.Conditions {
+func (j *resolveJob) classConditions() model.Conditions {
 	sources := j.classParameters(j.vertex)
-	old, _ := j.out.Classes.Get(j.Ref.Name)
-	if sources.pending && old != nil && old.Served {
+	old, _ := j.snapshot.Classes.Get(j.Ref.Name)
+	if sources.isLoading && old != nil && old.Served {
 		return old.Conditions
 	}
 
@@ -89,7 +89,7 @@ func (j *join) classConditions() model.Conditions {
 
 // withConfigFindings appends the findings of config, such as ignored keys, to the message of a condition. config may
 // be nil.
-func (j *join) withConfigFindings(cond model.Condition, config *model.ProxyConfig) model.Condition {
+func (j *resolveJob) withConfigFindings(cond model.Condition, config *model.ProxyConfig) model.Condition {
 	if config == nil {
 		return cond
 	}
@@ -99,7 +99,7 @@ func (j *join) withConfigFindings(cond model.Condition, config *model.ProxyConfi
 
 // readParameters sets g.Parameters from the ConfigMaps of the GatewayClass and of the Gateway itself. It returns the
 // problems that prevent the Gateway from being accepted.
-func (j *join) readParameters(g *model.Gateway, ref *v1.LocalParametersReference) problems {
+func (j *resolveJob) readParameters(g *model.Gateway, ref *v1.LocalParametersReference) problems {
 	class := j.lookupObject(newObjectRef(model.KindGatewayClass, "", g.Class))
 	sources := j.classParameters(class)
 
@@ -117,9 +117,9 @@ func (j *join) readParameters(g *model.Gateway, ref *v1.LocalParametersReference
 	config, refusals := sources.parseConfig()
 	g.Parameters = config
 
-	old := j.out.Gateway(j.Ref.ObjectName)
+	old := j.snapshot.Gateway(j.Ref.ObjectName)
 	wasAccepted := old != nil && old.UID == g.UID && old.Class == g.Class && old.Conditions.IsTrue(model.Accepted)
-	if !sources.pending || !wasAccepted {
+	if !sources.isLoading || !wasAccepted {
 		return refusals
 	}
 
@@ -137,7 +137,7 @@ func (j *join) readParameters(g *model.Gateway, ref *v1.LocalParametersReference
 
 // restrictTenantKeys marks the Gateway's ConfigMap as owned by a tenant. If the Gateway is open to other namespaces,
 // the tenant may not choose the trusted proxies either.
-func (j *join) restrictTenantKeys(configMap *nginx.ParameterMap) {
+func (j *resolveJob) restrictTenantKeys(configMap *nginx.ParameterMap) {
 	configMap.TenantOwned = true
 	if j.allowsOtherNamespaces() {
 		configMap.Ignored = append(configMap.Ignored, nginx.IgnoredKeys{
@@ -150,7 +150,7 @@ func (j *join) restrictTenantKeys(configMap *nginx.ParameterMap) {
 
 // allowsOtherNamespaces reports whether routes from other namespaces may attach to the Gateway. Allowing ListenerSets
 // is enough for that, because a ListenerSet can admit any namespace.
-func (j *join) allowsOtherNamespaces() bool {
+func (j *resolveJob) allowsOtherNamespaces() bool {
 	allowedListeners := ptr.Deref(j.gateway.AllowedListeners, v1.AllowedListeners{})
 	setNamespaces := ptr.Deref(allowedListeners.Namespaces, v1.ListenerNamespaces{})
 	if ptr.Deref(setNamespaces.From, v1.NamespacesFromNone) != v1.NamespacesFromNone {

@@ -33,12 +33,12 @@ func (s *spec) serviceTargets() (targets []model.PolicyTarget) {
 }
 
 // commitPolicy writes the BackendTLSPolicy to the snapshot, or removes it.
-func (j *join) commitPolicy(exists bool) {
+func (j *resolveJob) commitPolicy(exists bool) {
 	var policy *model.BackendTLSPolicy
 	// Without a join result, routes that still find the policy must fail rather than connect without TLS.
 	settings := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
 	if exists {
-		policy, settings = j.joinPolicy()
+		policy, settings = j.resolvePolicy()
 	}
 
 	// Unchanged settings keep their pointer, because the proxy tells connection pools apart by the trust pointer.
@@ -46,26 +46,26 @@ func (j *join) commitPolicy(exists bool) {
 		j.tlsSettings = settings
 		j.graph.Invalidate(j.Ref)
 	}
-	j.out.BackendTLSPolicies, _ = putIfChanged(j.out.BackendTLSPolicies, j.Ref.ObjectName, policy)
+	j.snapshot.BackendTLSPolicies, _ = putIfChanged(j.snapshot.BackendTLSPolicies, j.Ref.ObjectName, policy)
 }
 
-// joinPolicy validates the BackendTLSPolicy. It returns the policy with its conditions, and the settings for routes.
-func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
+// resolvePolicy validates the BackendTLSPolicy. It returns the policy with its conditions, and the settings for routes.
+func (j *resolveJob) resolvePolicy() (*model.BackendTLSPolicy, *backendTLS) {
 	policy := &model.BackendTLSPolicy{
 		ObjectMeta: j.spec.ObjectMeta,
 		Targets:    j.serviceTargets(),
-		Ancestors:  j.findAncestors(),
+		Ancestors:  j.findAncestorGateways(),
 	}
 	if len(policy.Ancestors) == 0 { // no served route uses the policy, so do not read its ConfigMaps
 		return policy, &backendTLS{problem: fmt.Sprintf("%s is not read yet", j.Ref)}
 	}
 
-	isMinatoAncestor := func(name model.ObjectName) bool { return isMinatoGateway(j.out.Gateway(name)) }
-	j.forOtherController = j.TakeOverAll && !slices.ContainsFunc(policy.Ancestors, isMinatoAncestor)
+	isMinatoAncestor := func(name model.ObjectName) bool { return isMinatoGateway(j.snapshot.Gateway(name)) }
+	j.isForOtherController = j.TakeOverAll && !slices.ContainsFunc(policy.Ancestors, isMinatoAncestor)
 
 	trust, unresolved, invalid := j.readBackendTrust()
 	policy.Conditions = model.Conditions{j.acceptedCondition(), j.resolvedRefsCondition(unresolved)}
-	targetProblem := j.checkTargets()
+	targetProblem := j.checkPolicyTargets()
 	if refusal := cmp.Or(invalid, targetProblem); refusal != nil {
 		policy.Conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	}
@@ -79,7 +79,7 @@ func (j *join) joinPolicy() (*model.BackendTLSPolicy, *backendTLS) {
 
 // readBackendTrust reads the CAs, options and subjectAltNames of the BackendTLSPolicy. unresolved lists the CA
 // references that cannot be used, and invalid is set if the whole policy is unusable.
-func (j *join) readBackendTrust() (trust *model.BackendTrust, unresolved problems, invalid *problem) {
+func (j *resolveJob) readBackendTrust() (trust *model.BackendTrust, unresolved problems, invalid *problem) {
 	api := j.policy.Validation
 	var refs []v1.ObjectReference
 	for _, ref := range api.CACertificateRefs {
@@ -94,8 +94,8 @@ func (j *join) readBackendTrust() (trust *model.BackendTrust, unresolved problem
 		invalid = problemf(v1.BackendTLSPolicyReasonNoValidCACertificate, "no CA is valid: %s", unresolved)
 	case len(refs) == 0 && !usesSystemCAs:
 		invalid = problemf(v1.PolicyReasonInvalid, "it needs caCertificateRefs, or wellKnownCACertificates: System")
-	case !j.forOtherController:
-		trust.Pinned, invalid = j.readPinOption()
+	case !j.isForOtherController:
+		trust.Pinned, invalid = j.readPinCertificateOption()
 	}
 
 	for _, name := range api.SubjectAltNames {
@@ -111,8 +111,8 @@ func (j *join) readBackendTrust() (trust *model.BackendTrust, unresolved problem
 	return trust, unresolved, invalid
 }
 
-// readPinOption reports whether the BackendTLSPolicy pins the backend's certificate. Any other option is invalid.
-func (j *join) readPinOption() (pinned bool, invalid *problem) {
+// readPinCertificateOption reports whether the BackendTLSPolicy pins the backend's certificate. Any other option is invalid.
+func (j *resolveJob) readPinCertificateOption() (pinned bool, invalid *problem) {
 	value, isSet := j.policy.Options[model.PinCertificateOption]
 	unknown := maps.Clone(j.policy.Options)
 	delete(unknown, model.PinCertificateOption)
@@ -132,14 +132,14 @@ func (j *join) readPinOption() (pinned bool, invalid *problem) {
 	return value == "true", invalid
 }
 
-// findAncestors returns the Gateways whose routes use a Service that the BackendTLSPolicy targets, sorted by name.
-func (j *join) findAncestors() []model.ObjectName {
+// findAncestorGateways returns the Gateways whose routes use a Service that the BackendTLSPolicy targets, sorted by name.
+func (j *resolveJob) findAncestorGateways() []model.ObjectName {
 	var gateways []model.ObjectName
 	for _, target := range j.serviceTargets() {
-		routes := model.ObjectRef{Kind: groupTLSRoutes, ObjectName: target.Service}
+		routes := model.ObjectRef{Kind: groupBackendTLSRoutes, ObjectName: target.Service}
 		j.dependOn(routes)
 		for route := range j.graph.groupMembers[routes] {
-			for _, parent := range j.out.Route(route.Ref).Parents {
+			for _, parent := range j.snapshot.Route(route.Ref).Parents {
 				if len(parent.Attachments) > 0 && !slices.Contains(gateways, parent.Gateway) {
 					gateways = append(gateways, parent.Gateway)
 				}
@@ -151,11 +151,11 @@ func (j *join) findAncestors() []model.ObjectName {
 	return gateways
 }
 
-// checkTargets returns a problem if the BackendTLSPolicy has no effect on one of its targets, because an older policy
+// checkPolicyTargets returns a problem if the BackendTLSPolicy has no effect on one of its targets, because an older policy
 // has the same target or the port does not exist.
-func (j *join) checkTargets() *problem {
+func (j *resolveJob) checkPolicyTargets() *problem {
 	for _, target := range j.serviceTargets() {
-		policies := j.membersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: target.Service})
+		policies := j.groupMembersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: target.Service})
 		// The policies are sorted oldest first, so all those before this one are older.
 		for _, older := range policies {
 			if older == j.vertex {

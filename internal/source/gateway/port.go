@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// joinPorts sets g.Ports from the listeners. It returns the dependency groups of the target ports that g claims.
-func (j *join) joinPorts(g *model.Gateway) []model.ObjectRef {
+// resolvePorts sets g.Ports from the listeners. It returns the dependency groups of the target ports that g claims.
+func (j *resolveJob) resolvePorts(g *model.Gateway) []model.ObjectRef {
 	seen := map[portKey]bool{}
 	for _, l := range g.AllListeners() {
 		key := portKey{port: l.Port, protocol: l.Protocol.Transport()}
@@ -29,7 +29,7 @@ func (j *join) joinPorts(g *model.Gateway) []model.ObjectRef {
 		if port.Proxied {
 			port.TargetPort = j.lookupTargetPort(port)
 		} else {
-			port.Route, port.Shares = j.findShares(l.Ref)
+			port.Route, port.Shares = j.findWeightedBackends(l.Ref)
 		}
 		g.Ports = append(g.Ports, port)
 	}
@@ -42,7 +42,7 @@ func (j *join) joinPorts(g *model.Gateway) []model.ObjectRef {
 
 // claimTargetPorts clears each target port that g uses twice or loses to another Gateway. It returns the dependency
 // groups of all target ports that g has asked for.
-func (j *join) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
+func (j *resolveJob) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
 	useCounts := map[uint16]int{}
 	for _, port := range g.Ports {
 		useCounts[port.TargetPort]++
@@ -63,9 +63,9 @@ func (j *join) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
 	return claims
 }
 
-// offerHTTP3 enables HTTP/3 on the HTTPS ports of a Gateway, if its parameters ask for it. It skips ports that a UDP
+// enableHTTP3 enables HTTP/3 on the HTTPS ports of a Gateway, if its parameters ask for it. It skips ports that a UDP
 // listener or udp-services already uses.
-func offerHTTP3(j *join, g *model.Gateway) {
+func enableHTTP3(j *resolveJob, g *model.Gateway) {
 	if !g.Parameters.HTTP3Enabled() {
 		return
 	}
@@ -106,14 +106,14 @@ func offerHTTP3(j *join, g *model.Gateway) {
 // winsTargetPort reports whether the Gateway may use a target port. claim is the group of all Gateways that ask for it.
 // Any tenant can edit the Service of its own Gateway, but only minato writes the endpoints. So a contested port goes to
 // the only Gateway whose endpoints already have it. If there is no such Gateway, none gets the port.
-func (j *join) winsTargetPort(claim model.ObjectRef, port uint16) bool {
+func (j *resolveJob) winsTargetPort(claim model.ObjectRef, port uint16) bool {
 	hasEndpoint := func(gateway *vertex) bool {
 		service := model.GatewayService(gateway.Ref.ObjectName)
 		j.dependOn(model.ObjectRef{Kind: KindEndpoints, ObjectName: service})
 		return j.HasProxyEndpoint(service, port)
 	}
 
-	competitors := slices.DeleteFunc(j.membersByAge(claim), func(v *vertex) bool { return v == j.vertex })
+	competitors := slices.DeleteFunc(j.groupMembersByAge(claim), func(v *vertex) bool { return v == j.vertex })
 	if len(competitors) == 0 {
 		return true
 	}
@@ -121,7 +121,7 @@ func (j *join) winsTargetPort(claim model.ObjectRef, port uint16) bool {
 }
 
 // lookupTargetPort returns the targetPort that the Gateway's Service has for a port, or 0 if it has no valid one.
-func (j *join) lookupTargetPort(p model.GatewayPort) uint16 {
+func (j *resolveJob) lookupTargetPort(p model.GatewayPort) uint16 {
 	svc := j.lookupService(model.GatewayService(j.Ref.ObjectName))
 	// A Service that belongs to another Gateway, such as a deleted one with the same name, does not count.
 	if svc == nil || svc.GatewayUID != j.UID {
@@ -137,12 +137,12 @@ func (j *join) lookupTargetPort(p model.GatewayPort) uint16 {
 	return 0
 }
 
-// findShares returns the oldest route that is attached to a TCP or UDP listener, and the weighted backends of that
+// findWeightedBackends returns the oldest route that is attached to a TCP or UDP listener, and the weighted backends of that
 // route. An invalid backend keeps its weight but has no Service, so that its connections fail.
-func (j *join) findShares(listener model.ListenerRef) (model.ObjectRef, []model.Share) {
-	streamRoutes := j.membersByAge(model.ObjectRef{Kind: groupStreamRoutes, ObjectName: j.Ref.ObjectName})
+func (j *resolveJob) findWeightedBackends(listener model.ListenerRef) (model.ObjectRef, []model.Share) {
+	streamRoutes := j.groupMembersByAge(model.ObjectRef{Kind: groupStreamRoutes, ObjectName: j.Ref.ObjectName})
 	for _, v := range streamRoutes {
-		route := j.out.Route(v.Ref)
+		route := j.snapshot.Route(v.Ref)
 		if !slices.Contains(route.Listeners(), listener) {
 			continue
 		}

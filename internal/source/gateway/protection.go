@@ -16,32 +16,32 @@ import (
 // restrictions lists the access restrictions on an object that minato cannot enforce, such as third-party policies.
 // The affected traffic fails closed, unless the owner waives the restrictions.
 type restrictions struct {
-	// titlesBySection describes the restrictions on each listener, rule or port. The key "" means the whole object.
-	titlesBySection map[string][]string
-	owner           *spec // the object that can waive them with model.ServeUnprotectedAnnotation
+	// descriptionsBySection describes the restrictions on each listener, rule or port. The key "" means the whole object.
+	descriptionsBySection map[string][]string
+	owner                 *spec // the object that can waive them with model.ServeUnprotectedAnnotation
 }
 
 // findRestrictions returns the unenforceable restrictions on a Gateway, ListenerSet or route. An object of another
 // controller has none, because that controller enforces them itself.
-func (j *join) findRestrictions(s *spec) restrictions {
+func (j *resolveJob) findRestrictions(s *spec) restrictions {
 	result := restrictions{owner: s}
-	if j.forOtherController {
+	if j.isForOtherController {
 		return result
 	}
 
 	if s.annotations != nil {
-		result.add("", s.annotations.restrictionTitles...)
+		result.add("", s.annotations.unenforceableRestrictions...)
 	}
-	for section, titles := range s.newerRestrictions {
+	for section, titles := range s.newerAPIRestrictions {
 		result.add(section, titles...)
 	}
 
 	// Add the third-party policies: first those that name the object, then those that select it by label.
 	j.addPoliciesByName(&result, s.Ref)
-	for _, policy := range j.findSelectorPolicies(s.Ref.Namespace) {
+	for _, policy := range j.findPoliciesWithSelectors(s.Ref.Namespace) {
 		for _, target := range policy.thirdParty.targets {
 			if target.Name == "" && j.selectorMatches(policy, target, s) {
-				result.add(target.SectionName, policy.thirdParty.title)
+				result.add(target.SectionName, policy.thirdParty.description)
 			}
 		}
 	}
@@ -52,7 +52,7 @@ func (j *join) findRestrictions(s *spec) restrictions {
 // stored, so a selector is assumed to match every Service in its namespace.
 func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictions {
 	result := restrictions{owner: b.spec}
-	if b.forOtherController {
+	if b.isForOtherController {
 		return result
 	}
 
@@ -61,10 +61,10 @@ func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictio
 	}
 
 	b.addPoliciesByName(&result, model.ObjectRef{Kind: KindService, ObjectName: svc.Name})
-	for _, policy := range b.findSelectorPolicies(svc.Name.Namespace) {
+	for _, policy := range b.findPoliciesWithSelectors(svc.Name.Namespace) {
 		for _, target := range policy.thirdParty.targets {
 			if target.Name == "" && target.Kind == KindService && policy.Ref.Namespace == svc.Name.Namespace {
-				result.add(target.SectionName, policy.thirdParty.title)
+				result.add(target.SectionName, policy.thirdParty.description)
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictio
 }
 
 // addPoliciesByName finds the third-party policies that target an object by name, and adds them to result.
-func (j *join) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
+func (j *resolveJob) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
 	group := model.ObjectRef{Kind: groupThirdPartyPrefix + ref.Kind, ObjectName: ref.ObjectName}
 	// Only a ListenerSet needs to record this dependency. Graph.Invalidate finds other targets by the group's name.
 	if ref.Kind == model.KindListenerSet {
@@ -82,24 +82,24 @@ func (j *join) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
 	for policy := range j.graph.groupMembers[group] {
 		for _, target := range policy.thirdParty.targets {
 			if target.Kind == ref.Kind && target.Name == ref.Name {
-				result.add(target.SectionName, policy.thirdParty.title)
+				result.add(target.SectionName, policy.thirdParty.description)
 			}
 		}
 	}
 }
 
-// findSelectorPolicies returns the third-party policies whose label selectors could match objects in a namespace. They
+// findPoliciesWithSelectors returns the third-party policies whose label selectors could match objects in a namespace. They
 // come from the namespace itself, and from the namespaces that its ReferenceGrants name.
-func (j *join) findSelectorPolicies(namespace string) []*vertex {
+func (j *resolveJob) findPoliciesWithSelectors(namespace string) []*vertex {
 	// The group holds both policies and ReferenceGrants. Follow each grant once, and then keep only the policies.
-	members := j.membersByAge(newObjectRef(groupSelectors, "", namespace))
+	members := j.groupMembersByAge(newObjectRef(groupSelectorPolicies, "", namespace))
 	for _, v := range members {
 		if v.grant == nil {
 			continue
 		}
 		for _, from := range v.grant.From {
-			group := newObjectRef(groupSelectors, "", string(from.Namespace))
-			members = append(members, j.membersByAge(group)...)
+			group := newObjectRef(groupSelectorPolicies, "", string(from.Namespace))
+			members = append(members, j.groupMembersByAge(group)...)
 		}
 	}
 	return slices.DeleteFunc(members, func(v *vertex) bool { return v.thirdParty == nil })
@@ -107,7 +107,7 @@ func (j *join) findSelectorPolicies(namespace string) []*vertex {
 
 // selectorMatches reports whether a selector target of a third-party policy matches the object s. An invalid label
 // selector matches every object that the policy is allowed to target.
-func (j *join) selectorMatches(policy *vertex, target thirdPartyTarget, s *spec) bool {
+func (j *resolveJob) selectorMatches(policy *vertex, target thirdPartyTarget, s *spec) bool {
 	if target.Kind != "" && target.Kind != s.Ref.Kind {
 		return false
 	}
@@ -119,12 +119,12 @@ func (j *join) selectorMatches(policy *vertex, target thirdPartyTarget, s *spec)
 		selector:     target.Namespaces.Selector,
 	}
 	object := model.ObjectRef{Kind: qualifiedKind(model.GatewayGroup, s.Ref.Kind), ObjectName: s.Ref.ObjectName}
-	if !j.allowsNamespace(namespaces, s.Ref.Namespace) || !j.isGranted(policy.thirdParty.group, policy.Ref, object) {
+	if !j.allowsNamespace(namespaces, s.Ref.Namespace) || !j.isGranted(policy.thirdParty.apiGroup, policy.Ref, object) {
 		return false
 	}
 
 	objectLabels, _ := labels.ConvertSelectorToLabelsMap(s.labels) // the API server has validated them
-	if policy.thirdParty.group == model.IstioGroup && s.gateway != nil {
+	if policy.thirdParty.apiGroup == model.IstioGroup && s.gateway != nil {
 		objectLabels = istioPodLabels(s, objectLabels)
 	}
 
@@ -148,10 +148,10 @@ func istioPodLabels(s *spec, gatewayLabels labels.Set) labels.Set {
 }
 
 func (r *restrictions) add(section string, titles ...string) {
-	if r.titlesBySection == nil {
-		r.titlesBySection = map[string][]string{}
+	if r.descriptionsBySection == nil {
+		r.descriptionsBySection = map[string][]string{}
 	}
-	r.titlesBySection[section] = append(r.titlesBySection[section], titles...)
+	r.descriptionsBySection[section] = append(r.descriptionsBySection[section], titles...)
 }
 
 // isWaived reports whether the owner has asked to be served without the restrictions.
@@ -161,7 +161,7 @@ func (r *restrictions) isWaived() bool {
 
 // failClosedProblem returns the reason why a listener, rule or port must fail closed, or nil if it can be served.
 func (r *restrictions) failClosedProblem(section string) *problem {
-	titles := sortedUnion(r.titlesBySection[""], r.titlesBySection[section])
+	titles := sortedUnion(r.descriptionsBySection[""], r.descriptionsBySection[section])
 	if len(titles) == 0 || r.isWaived() {
 		return nil
 	}
@@ -170,12 +170,12 @@ func (r *restrictions) failClosedProblem(section string) *problem {
 		r.owner.Ref, model.ServeUnprotectedAnnotation)
 }
 
-// waivedTitles describes the restrictions that the owner has waived, so that its status can list them as ignored.
-func (r *restrictions) waivedTitles() []string {
+// describeWaived describes the restrictions that the owner has waived, so that its status can list them as ignored.
+func (r *restrictions) describeWaived() []string {
 	if !r.isWaived() {
 		return nil
 	}
-	lists := slices.Collect(maps.Values(r.titlesBySection))
+	lists := slices.Collect(maps.Values(r.descriptionsBySection))
 	return sortedUnion(lists...)
 }
 
@@ -187,11 +187,11 @@ func sortedUnion(lists ...[]string) []string {
 
 // failRestrictedRules makes the route's rules fail closed if they have a restriction that minato cannot enforce. It
 // adds the failed rules and the waived restrictions to routeFindings.
-func (j *join) failRestrictedRules(rules []model.RouteRule, routeFindings *findings) {
+func (j *resolveJob) failRestrictedRules(rules []model.RouteRule, routeFindings *findings) {
 	restricted := j.findRestrictions(j.spec)
-	for _, title := range restricted.waivedTitles() {
-		if !slices.Contains(routeFindings.ignored, title) {
-			routeFindings.ignored = append(slices.Clip(routeFindings.ignored), title)
+	for _, title := range restricted.describeWaived() {
+		if !slices.Contains(routeFindings.ignoredSettings, title) {
+			routeFindings.ignoredSettings = append(slices.Clip(routeFindings.ignoredSettings), title)
 		}
 	}
 
@@ -207,7 +207,7 @@ func (j *join) failRestrictedRules(rules []model.RouteRule, routeFindings *findi
 		if j.route.rules[i].Problem == "" { // a rule that was already invalid keeps its first problem
 			rule.Problem = failure.message
 			dropped := ruleProblem(i, rule, failure)
-			routeFindings.dropped = append(slices.Clip(routeFindings.dropped), *dropped)
+			routeFindings.droppedRules = append(slices.Clip(routeFindings.droppedRules), *dropped)
 		}
 	}
 }
@@ -222,7 +222,7 @@ func (g *Graph) SetUnreadableKinds(kinds []string) {
 
 // describeUnreadableKinds returns a status warning if minato cannot read some kinds of third-party policies. Such a
 // policy could target the Gateway or its routes without making them fail closed.
-func (j *join) describeUnreadableKinds() []string {
+func (j *resolveJob) describeUnreadableKinds() []string {
 	j.dependOn(model.ObjectRef{Kind: groupUnreadableKinds})
 	if len(j.graph.unreadableKinds) == 0 {
 		return nil

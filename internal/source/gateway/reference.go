@@ -13,7 +13,7 @@ import (
 
 // checkGrant returns a problem if a reference to a core API object is not permitted. It never looks up the target, so
 // the status cannot reveal what exists in another namespace.
-func (j *join) checkGrant(from, to model.ObjectRef) *problem {
+func (j *resolveJob) checkGrant(from, to model.ObjectRef) *problem {
 	if j.isGranted(model.GatewayGroup, from, to) {
 		return nil
 	}
@@ -23,7 +23,7 @@ func (j *join) checkGrant(from, to model.ObjectRef) *problem {
 
 // isGranted reports whether from, an object of the given API group, may refer to another object. A reference across
 // namespaces needs a ReferenceGrant. to.Kind must be in the format of qualifiedKind.
-func (j *join) isGranted(group string, from, to model.ObjectRef) bool {
+func (j *resolveJob) isGranted(group string, from, to model.ObjectRef) bool {
 	if from.Namespace == to.Namespace {
 		return true
 	}
@@ -47,7 +47,7 @@ func (j *join) isGranted(group string, from, to model.ObjectRef) bool {
 
 // lookupCertificate returns the certificate in a Secret. invalidReason is the condition reason for every problem except
 // a missing ReferenceGrant. With TakeOverAll, both results may be nil.
-func (j *join) lookupCertificate(from model.ObjectRef, api v1.SecretObjectReference,
+func (j *resolveJob) lookupCertificate(from model.ObjectRef, api v1.SecretObjectReference,
 	invalidReason string) (*model.Certificate, *problem) {
 	kind := qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindSecret))
 	to := newObjectRef(kind, stringOr(api.Namespace, from.Namespace), string(api.Name))
@@ -68,7 +68,7 @@ func (j *join) lookupCertificate(from model.ObjectRef, api v1.SecretObjectRefere
 
 // lookupCAs returns the CA certificates in the referenced ConfigMaps. usable is true if at least one reference is
 // valid. wrongKindReason is the condition reason for a reference to another kind.
-func (j *join) lookupCAs(refs []v1.ObjectReference,
+func (j *resolveJob) lookupCAs(refs []v1.ObjectReference,
 	wrongKindReason string) (der [][]byte, usable bool, unresolved problems) {
 	for _, ref := range refs {
 		kind := qualifiedKind(string(ref.Group), string(ref.Kind))
@@ -82,7 +82,7 @@ func (j *join) lookupCAs(refs []v1.ObjectReference,
 }
 
 // lookupCAConfigMap returns the CA certificates in one ConfigMap. With TakeOverAll, both results may be nil.
-func (j *join) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([][]byte, *problem) {
+func (j *resolveJob) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([][]byte, *problem) {
 	const invalid = v1.ListenerReasonInvalidCACertificateRef
 	if to.Kind != KindConfigMap {
 		return nil, problemf(wrongKindReason, "%s cannot be used: CAs must be in the key ca.crt of a ConfigMap", to)
@@ -110,7 +110,7 @@ type namespaceFilter struct {
 }
 
 // allowsNamespace reports whether the filter selects a namespace. An invalid label selector selects none.
-func (j *join) allowsNamespace(filter namespaceFilter, namespace string) bool {
+func (j *resolveJob) allowsNamespace(filter namespaceFilter, namespace string) bool {
 	switch filter.from {
 	case v1.NamespacesFromAll:
 		return true

@@ -24,9 +24,9 @@ type routeSpec struct {
 
 // findings lists the parts of a route that minato cannot apply.
 type findings struct {
-	dropped    problems // one for each rule that cannot be applied
-	unresolved problems // references to extension filters
-	ignored    []string // settings that are safe to ignore
+	droppedRules    problems // one for each rule that cannot be applied
+	unresolvedRefs  problems // references to extension filters
+	ignoredSettings []string // settings that are safe to ignore
 	// widenedMatches holds replacements for invalid matches, by rule index. They are used if the rule fails closed.
 	widenedMatches map[int][]model.RouteMatch
 }
@@ -101,9 +101,9 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 	}
 
 	if common.UseDefaultGateways == v1.GatewayDefaultScopeAll {
-		r.ignored = append(r.ignored, "useDefaultGateways, because routes attach only by parentRefs")
+		r.ignoredSettings = append(r.ignoredSettings, "useDefaultGateways, because routes attach only by parentRefs")
 	}
-	if len(r.dropped)+len(r.unresolved)+len(r.ignored) > 0 {
+	if len(r.droppedRules)+len(r.unresolvedRefs)+len(r.ignoredSettings) > 0 {
 		route.findings = new(r.findings)
 	}
 	return route, nil
@@ -125,9 +125,9 @@ func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []mo
 		p := ruleProblem(i, &rules[i], r.failure)
 		// An unknown extension filter is reported in ResolvedRefs. Any other failure counts as a dropped rule.
 		if p.reason == string(v1.RouteReasonInvalidKind) {
-			r.unresolved.add(p)
+			r.unresolvedRefs.add(p)
 		} else {
-			r.dropped.add(p)
+			r.droppedRules.add(p)
 		}
 	}
 	return rules
@@ -342,7 +342,7 @@ func (r *ruleReader) readSessionPersistence(api *v1.SessionPersistence) *model.C
 		lifetime := r.parseDuration(api.AbsoluteTimeout)
 		affinity.MaxAge = int((lifetime + time.Second - 1) / time.Second) // rounded up
 	case api.AbsoluteTimeout != nil:
-		r.ignored = append(r.ignored, "absoluteTimeout, unless cookieConfig.lifetimeType is Permanent")
+		r.ignoredSettings = append(r.ignoredSettings, "absoluteTimeout, unless cookieConfig.lifetimeType is Permanent")
 	}
 	return affinity
 }

@@ -22,9 +22,9 @@ func ThirdPartyKinds() (kinds []Kind) {
 
 // thirdPartyPolicy is an object of one of ThirdPartyKinds. It has no targets if it does not restrict access.
 type thirdPartyPolicy struct {
-	group   string
-	title   string // such as "SecurityPolicy default/login (oidc)"
-	targets []thirdPartyTarget
+	apiGroup    string
+	description string // such as "SecurityPolicy default/login (oidc)"
+	targets     []thirdPartyTarget
 }
 
 // thirdPartyTarget selects objects by name or, if Name is empty, by label.
@@ -56,19 +56,19 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 		return nil
 	}
 	kind := model.ThirdPartyKinds()[i]
-	policy := &thirdPartyPolicy{group: kind.Group, title: ref.String()}
+	policy := &thirdPartyPolicy{apiGroup: kind.Group, description: ref.String()}
 
 	// Some kinds restrict access only if one of kind.Fields is enabled. If none is, the policy gets no targets.
 	enabled := slices.DeleteFunc(strings.Fields(kind.Fields), func(field string) bool { return !isFieldEnabled(u, field) })
 	if len(enabled) > 0 {
-		policy.title += " (" + strings.Join(enabled, ", ") + ")"
+		policy.description += " (" + strings.Join(enabled, ", ") + ")"
 	} else if kind.Fields != "" {
 		return policy
 	}
 
 	api, err := decodeSpec[thirdPartySpec](u, new(spec))
 	if err != nil {
-		policy.title += ", whose targets cannot be read"
+		policy.description += ", whose targets cannot be read"
 		policy.targets = make([]thirdPartyTarget, 1) // the zero target matches everything
 		return policy
 	}
@@ -139,7 +139,7 @@ func (p *thirdPartyPolicy) targetGroups(namespace string) []model.ObjectRef {
 	groups := []model.ObjectRef{}
 	for _, t := range p.targets {
 		if t.Name == "" {
-			groups = append(groups, newObjectRef(groupSelectors, "", namespace))
+			groups = append(groups, newObjectRef(groupSelectorPolicies, "", namespace))
 		} else {
 			groups = append(groups, newObjectRef(groupThirdPartyPrefix+t.Kind, namespace, t.Name))
 		}
