@@ -35,7 +35,7 @@ func (r addressRoutes) withChanges(
 	// Find the class whose settings apply to the ports, and the class whose health probes the ports answer.
 	config := s.TakenOverConfig(dedicatedClass)
 	if dedicatedClass == "" {
-		config = cmp.Or(r.soleClass(s), s.SharedAddressParameters())
+		config = cmp.Or(r.soleClassAtSharedAddress(s), s.SharedAddressParameters())
 	}
 	healthClass := firstTakenOverClass(dedicatedClass, s)
 
@@ -81,9 +81,9 @@ func firstTakenOverClass(dedicatedClass string, s *model.Snapshot) *model.ProxyC
 	return nil
 }
 
-// soleClass returns the taken-over class that has all Ingresses at the shared address, or nil. Only such a class may
+// soleClassAtSharedAddress returns the taken-over class that has all Ingresses at the shared address, or nil. Only such a class may
 // configure the shared ports, so that its settings never affect another class.
-func (r addressRoutes) soleClass(s *model.Snapshot) *model.ProxyConfig {
+func (r addressRoutes) soleClassAtSharedAddress(s *model.Snapshot) *model.ProxyConfig {
 	for _, config := range s.TakenOverConfigs {
 		// A class with an exclusive address qualifies if it is the only class, whatever the Ingresses are.
 		isExclusive := config.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
@@ -182,8 +182,8 @@ func (p *Plan) ClassView(class string) *Plan {
 	if view.ingresses == nil { // an unknown class has no hosts
 		view.addressRoutes = emptyAddressRoutes()
 	}
-	if p.next != nil {
-		view.next = p.next.ClassView(class)
+	if p.upcoming != nil {
+		view.upcoming = p.upcoming.ClassView(class)
 	}
 	return &view
 }

@@ -70,7 +70,7 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 
 	e.Rule = result.Rule
 	for _, rule := range matchedHost.AllRules() {
-		if rule != baseRule(e.Rule) {
+		if rule != ruleBeforeSnippets(e.Rule) {
 			reason := explainUnusedRule(rule, e.Rule, parsed.Normalized)
 			e.OtherRules = append(e.OtherRules, fmt.Sprintf("%s: %s", p.EffectiveRule(rule), reason))
 		}

@@ -98,8 +98,8 @@ func explainClassSnippets(req *exampleRequest, port *table.Port, path table.Path
 		rule.Policy.StaticResponse.Status, rule.SnippetResult.AnsweredBy, req.host), true
 }
 
-// baseRule returns the table's rule from which the result of a lookup was derived, or nil if there is none.
-func baseRule(rule *table.Rule) *table.Rule {
+// ruleBeforeSnippets returns the table's rule from which the result of a lookup was derived, or nil if there is none.
+func ruleBeforeSnippets(rule *table.Rule) *table.Rule {
 	if rule != nil && rule.SnippetResult != nil {
 		return rule.SnippetResult.BaseRule
 	}

@@ -226,7 +226,7 @@ func (p *Plan) planBackendPool(backend model.RouteBackend, protocol model.Protoc
 	name := table.PoolName{Service: backend.Service, Port: backend.Port, Upstream: backend.Upstream}
 	svc := p.snapshot.Service(backend.Service)
 	if protocol == model.TCP || svc == nil {
-		return planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
+		return planPool(name, p.snapshot).excludeProxyBackends(p.nodeAddrs)
 	}
 
 	// For UDP, use the first IP family that has backends. A LoadBalancer frontend that is reached from inside the cluster

@@ -115,7 +115,7 @@ func (p *Plan) IsNodeAddr(addr netip.Addr) bool { return p.nodeAddrs[addr] }
 // rejectInternalPort clears the pool's external address because it is a port of minato itself, and records the problem.
 func (p *Pool) rejectInternalPort() {
 	p.setProblem(model.BackendInvalid,
-		"requests for %s "+requestsFail+", because %s is a port of minato itself; name another one", p.Name, p.External)
+		"requests for %s "+requestsFailText+", because %s is a port of minato itself; name another one", p.Name, p.External)
 	p.External = ExternalAddr{}
 	p.Verdict = model.Reject
 }

@@ -11,10 +11,10 @@ func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
 	}
 
 	result := p.table.Lookup(req, vars)
-	if result.Rule != nil && p.next != nil {
-		next := p.next.table.Lookup(req, vars)
-		result.Rule = withdrawRule(result.Rule, next.Rule)
-		result.TLSSettings = withdrawSecurity(result.TLSSettings, next.TLSSettings)
+	if result.Rule != nil && p.upcoming != nil {
+		next := p.upcoming.table.Lookup(req, vars)
+		result.Rule = interimRule(result.Rule, next.Rule)
+		result.TLSSettings = interimTLSSettings(result.TLSSettings, next.TLSSettings)
 	}
 	return result
 }
@@ -22,8 +22,8 @@ func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
 // PassthroughRule returns the TLS passthrough rule for a server name, or nil if the proxy terminates TLS.
 func (p *Plan) PassthroughRule(port uint16, sni string) *table.Rule {
 	rule := p.Port(port).PassthroughRule(sni)
-	if rule != nil && p.next != nil {
-		return withdrawPassthrough(rule, p.next.Port(port).Host(sni))
+	if rule != nil && p.upcoming != nil {
+		return interimPassthroughRule(rule, p.upcoming.Port(port).Host(sni))
 	}
 	return rule
 }

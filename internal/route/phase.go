@@ -13,9 +13,9 @@ import (
 func (p *Plan) Withdraw(next *Plan) *Plan {
 	// If the routes differ, lookups in the interim plan also consult next, to find the added access control.
 	interim := *p
-	interim.next = nil
+	interim.upcoming = nil
 	if !next.sameTables(p) {
-		interim.next = next
+		interim.upcoming = next
 	}
 
 	next.pools.Diff(p.pools, func(name table.PoolName, old, updated *Pool) {
@@ -26,7 +26,7 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 		// Remove the old backends, unless that would empty a pool whose requests can be served after Publish. That is
 		// possible if the pool gets new backends, or if the routes change.
 		remaining := old.intersectBackends(updated)
-		staysUnavailable := !updated.Ready() && interim.next == nil
+		staysUnavailable := !updated.Ready() && interim.upcoming == nil
 		if len(remaining.Backends) > 0 || staysUnavailable {
 			interim.pools = interim.pools.Set(name, remaining)
 		}
@@ -34,10 +34,10 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 	return &interim
 }
 
-// withdrawRule returns the rule for a request between the Withdraw and Publish phases of an update. current is the
+// interimRule returns the rule for a request between the Withdraw and Publish phases of an update. current is the
 // request's rule before the update. next is its rule afterwards, or nil if it has none. The current backends never get
 // less protection than the current rule gives them.
-func withdrawRule(current, next *table.Rule) *table.Rule {
+func interimRule(current, next *table.Rule) *table.Rule {
 	switch {
 	case next == nil:
 		return nil
@@ -58,14 +58,14 @@ func withdrawRule(current, next *table.Rule) *table.Rule {
 	return &combined
 }
 
-// withdrawPassthrough is like withdrawRule for the TLS passthrough rule of a host. next is the host after Publish, and
+// interimPassthroughRule is like interimRule for the TLS passthrough rule of a host. next is the host after Publish, and
 // may be nil. If next terminates TLS in order to restrict access, passthrough stops at once.
-func withdrawPassthrough(current *table.Rule, next *table.Host) *table.Rule {
+func interimPassthroughRule(current *table.Rule, next *table.Host) *table.Rule {
 	switch {
 	case next == nil:
 		return nil
 	case next.Passthrough != nil:
-		return withdrawRule(current, next.Passthrough)
+		return interimRule(current, next.Passthrough)
 	case slices.ContainsFunc(next.Rules.All(), (*table.Rule).RestrictsAccess):
 		return nil
 	}

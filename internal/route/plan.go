@@ -49,7 +49,7 @@ type Plan struct {
 	internalPorts    internalPortSet
 	nodeAddrs        map[netip.Addr]bool // the addresses of all nodes, on which the proxies listen
 	ingressVersion   int                 // see IngressVersion
-	next             *Plan               // the upcoming plan; set only by Withdraw, if its table differs
+	upcoming         *Plan               // the upcoming plan; set only by Withdraw, if its table differs
 }
 
 // New returns the plan for a snapshot, from the point of view of the snapshot's node.
@@ -71,7 +71,7 @@ func New(s *model.Snapshot) *Plan {
 func (p *Plan) Next(s *model.Snapshot) *Plan {
 	next := *p
 	next.snapshot = s
-	next.next = nil
+	next.upcoming = nil
 
 	changes := model.Diff(p.snapshot, s)
 	if len(changes.Ingresses) > 0 || !slices.Equal(s.TakenOverConfigs, p.snapshot.TakenOverConfigs) {
@@ -90,7 +90,7 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	for _, change := range changes.Services {
 		next.internalPorts.adjustForService(change.New, 1)
 		next.internalPorts.adjustForService(change.Old, -1)
-		next.markServicePools(change.Name, stale)
+		next.markServicePoolsStale(change.Name, stale)
 	}
 
 	// Every pool depends on the local node, and on the addresses of all nodes.
@@ -110,8 +110,8 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	return &next
 }
 
-// markServicePools adds all pools of a Service to stale.
-func (p *Plan) markServicePools(service model.ServiceName, stale map[table.PoolName]bool) {
+// markServicePoolsStale adds all pools of a Service to stale.
+func (p *Plan) markServicePoolsStale(service model.ServiceName, stale map[table.PoolName]bool) {
 	for name := range p.pools.From(table.PoolName{Service: service}) {
 		if name.Service != service {
 			break
@@ -128,7 +128,7 @@ func (p *Plan) replanPool(name table.PoolName) {
 	}
 
 	old := p.Pool(name)
-	pool := planPool(name, p.snapshot).withoutProxies(p.nodeAddrs)
+	pool := planPool(name, p.snapshot).excludeProxyBackends(p.nodeAddrs)
 	p.pools = p.pools.Set(name, pool)
 
 	// The problems of a pool are also problems of its Ingresses, so a change must advance IngressVersion.

@@ -41,18 +41,18 @@ func (p *Pool) Frontend(svc *model.Service) *model.Frontend {
 
 // These phrases describe what happens to the requests for a pool that has a problem.
 const (
-	requestsFail     = "get error 503"                         // for an ordinary backend
-	requestsFallBack = "go to the backend of the main Ingress" // for a canary
+	requestsFailText     = "get error 503"                         // for an ordinary backend
+	requestsFallBackText = "go to the backend of the main Ingress" // for a canary
 )
 
 // setProblem records why the pool has no backends, in one wording for ordinary backends and one for canaries. If format
-// describes what happens to requests, it must use the phrase requestsFail, which is replaced for canaries. A missing
+// describes what happens to requests, it must use the phrase requestsFailText, which is replaced for canaries. A missing
 // Service or port is marked as shared, because ingress-nginx responds in the same way.
 func (p *Pool) setProblem(code model.Code, format string, args ...any) {
 	problem := code.Findingf(format, args...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
 	p.Problem = new(problem)
 
-	canaryFormat := strings.Replace(format, requestsFail, requestsFallBack, 1)
+	canaryFormat := strings.Replace(format, requestsFailText, requestsFallBackText, 1)
 	problem.Text = model.FormatText(canaryFormat, args...)
 	p.canaryProblem = &problem
 }
@@ -80,11 +80,11 @@ func planPoolForProtocol(name table.PoolName, protocol model.Protocol, s *model.
 		return pool
 	case name.Service.Name == "":
 		pool.setProblem(model.BackendInvalid,
-			"requests "+requestsFail+", because only a Service can be a backend; name one")
+			"requests "+requestsFailText+", because only a Service can be a backend; name one")
 		return pool
 	case svc == nil:
 		pool.setProblem(model.BackendMissing,
-			"there is no Service %s, so requests for it "+requestsFail+"; create it, or name another one", name.Service)
+			"there is no Service %s, so requests for it "+requestsFailText+"; create it, or name another one", name.Service)
 		return pool
 	case svc.Type == model.TypeExternalName:
 		pool.planExternalName(svc, protocol)
@@ -155,9 +155,9 @@ func IngressPort(tls bool) uint16 {
 	return ingress.HTTPPort
 }
 
-// withoutProxies excludes backends that are Ingress proxies themselves, because requests to them would loop forever. It
+// excludeProxyBackends excludes backends that are Ingress proxies themselves, because requests to them would loop forever. It
 // also rejects an external address that is a reserved target port of a node. It modifies and returns p.
-func (p *Pool) withoutProxies(nodeAddrs map[netip.Addr]bool) *Pool {
+func (p *Pool) excludeProxyBackends(nodeAddrs map[netip.Addr]bool) *Pool {
 	// externalIP is the zero address if the external host is a name, or if there is none.
 	externalIP, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, "."))
 	if nodeAddrs[externalIP] && isReservedTargetPort(p.External.Port) {
@@ -184,7 +184,7 @@ func (p *Pool) withoutProxies(nodeAddrs map[netip.Addr]bool) *Pool {
 
 	if len(remaining) == 0 {
 		p.Verdict = model.Reject
-		p.setProblem(model.BackendInvalid, "requests for Service %s "+requestsFail+", because its endpoints are the "+
+		p.setProblem(model.BackendInvalid, "requests for Service %s "+requestsFailText+", because its endpoints are the "+
 			"Ingress proxies themselves; name the Service that the requests are for", p.Name.Service)
 	}
 	return p

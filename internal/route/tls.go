@@ -14,11 +14,11 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 	}
 
 	host := port.Host(sni)
-	security := hostSecurity(host)
+	security := hostTLSSettings(host)
 	// During an update, request client certificates as soon as the upcoming plan does.
-	if p.next != nil {
-		nextHost := p.next.Port(number).Host(sni)
-		security = withdrawSecurity(security, hostSecurity(nextHost))
+	if p.upcoming != nil {
+		nextHost := p.upcoming.Port(number).Host(sni)
+		security = interimTLSSettings(security, hostTLSSettings(nextHost))
 	}
 	if security == nil {
 		security = &model.HostTLS{}
@@ -41,17 +41,17 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 	return options, security.ClientAuth
 }
 
-// hostSecurity returns host.TLSSettings, or nil if host is nil.
-func hostSecurity(host *table.Host) *model.HostTLS {
+// hostTLSSettings returns host.TLSSettings, or nil if host is nil.
+func hostTLSSettings(host *table.Host) *model.HostTLS {
 	if host == nil {
 		return nil
 	}
 	return host.TLSSettings
 }
 
-// withdrawSecurity returns the TLS settings of a host between Withdraw and Publish. Client certificates are requested
+// interimTLSSettings returns the TLS settings of a host between Withdraw and Publish. Client certificates are requested
 // as soon as either plan requests them. Both arguments may be nil.
-func withdrawSecurity(current, next *model.HostTLS) *model.HostTLS {
+func interimTLSSettings(current, next *model.HostTLS) *model.HostTLS {
 	if !requestsClientCertificate(current) && requestsClientCertificate(next) {
 		return next
 	}

@@ -21,7 +21,7 @@ import (
 type Compiled struct {
 	api             model.GatewayAPI // the objects that were compiled
 	hostsByListener table.Map[model.ListenerRef, table.HostMap[*table.Host]]
-	placements      table.Map[model.ListenerRef, listenerPlacement] // only listeners that are served on a port
+	servedListeners table.Map[model.ListenerRef, listenerOnPort] // only listeners that are served on a port
 	ports           model.OrderedMap[portKey, *table.Port]
 }
 
@@ -35,8 +35,8 @@ func (k portKey) compare(other portKey) int {
 	return cmp.Or(k.gateway.Compare(other.gateway), cmp.Compare(k.number, other.number))
 }
 
-// listenerPlacement records the port on which a listener is served.
-type listenerPlacement struct {
+// listenerOnPort records the port on which a listener is served.
+type listenerOnPort struct {
 	port     portKey
 	listener *model.Listener
 }
@@ -137,9 +137,9 @@ func (c *Compiled) removeGateway(gw *model.Gateway) {
 
 	for _, listener := range gw.AllListeners() {
 		// Keep the placement if it names another Gateway. A ListenerSet may have moved to one that was already rebuilt.
-		placement, _ := c.placements.Get(listener.Ref)
+		placement, _ := c.servedListeners.Get(listener.Ref)
 		if placement.port.gateway == gw.Ref.ObjectName {
-			c.placements = c.placements.Delete(listener.Ref)
+			c.servedListeners = c.servedListeners.Delete(listener.Ref)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 		for _, listener := range listeners {
 			if listener.Port == spec.Number && listener.Protocol.IsProxied() && listener.Valid {
 				c.addListener(port, listener)
-				c.placements = c.placements.Set(listener.Ref, listenerPlacement{port: key, listener: listener})
+				c.servedListeners = c.servedListeners.Set(listener.Ref, listenerOnPort{port: key, listener: listener})
 			}
 		}
 		for _, listener := range listeners {
@@ -192,7 +192,7 @@ func reserveHostname(port *table.Port, listener *model.Listener) {
 
 // refreshListener updates the port of a listener after the listener's hosts have changed.
 func (c *Compiled) refreshListener(ref model.ListenerRef) {
-	placement, ok := c.placements.Get(ref)
+	placement, ok := c.servedListeners.Get(ref)
 	if !ok {
 		return
 	}

@@ -8,14 +8,14 @@ import (
 	"minato/internal/route/table"
 )
 
-// statusInvalid is the HTTP status for requests that reach an invalid rule or backend.
-const statusInvalid = 500
+// statusForInvalidRule is the HTTP status for requests that reach an invalid rule or backend.
+const statusForInvalidRule = 500
 
 // compileRoute returns a table rule for each match of a route. gw may be nil.
 func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
 	var rules []*table.Rule
 	for i := range route.Rules {
-		base := compileAction(route, i, gw)
+		base := compileFiltersAndBackends(route, i, gw)
 		if route.Ref.Kind == model.KindTLSRoute { // a TLSRoute has no matches, so its rule takes all connections
 			base.Passthrough = true
 			rules = append(rules, &base)
@@ -41,15 +41,15 @@ func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
 	return rules
 }
 
-// compileAction compiles the filters and backends of one rule of a route, without its matches.
-func compileAction(route *model.Route, index int, gw *model.Gateway) table.Rule {
+// compileFiltersAndBackends compiles the filters and backends of one rule of a route, without its matches.
+func compileFiltersAndBackends(route *model.Route, index int, gw *model.Gateway) table.Rule {
 	spec := &route.Rules[index]
 	rule := table.Rule{Source: route.Ref, Index: index, Policy: spec.Policy, CookiePath: "/"}
 	if spec.Problem != "" {
 		rule.Policy = model.DefaultRoutePolicy
-		rule.Backends = []table.Backend{{Weight: 1, Source: route.Ref, ErrorStatus: statusInvalid}}
+		rule.Backends = []table.Backend{{Weight: 1, Source: route.Ref, ErrorStatus: statusForInvalidRule}}
 	} else {
-		defaults := gatewayUpstream(gw, spec.Policy)
+		defaults := gatewayUpstreamDefaults(gw, spec.Policy)
 		rule.Backends = compileBackends(route.Ref, spec.Backends, defaults)
 		rule.Mirrors = compileMirrors(spec.Mirrors, defaults)
 		if spec.Auth != nil {
@@ -82,7 +82,7 @@ func compileBackends(source model.ObjectRef, specs []model.RouteBackend, default
 	for i, spec := range specs {
 		backend := table.Backend{Weight: spec.Weight, Source: source}
 		if spec.Problem != nil {
-			backend.ErrorStatus = statusInvalid
+			backend.ErrorStatus = statusForInvalidRule
 		} else {
 			backend.Pool = backendPool(spec, defaults)
 			backend.Policy = spec.Policy
@@ -104,9 +104,9 @@ func compileMirrors(specs []model.RouteMirror, defaults model.Upstream) []table.
 	return mirrors
 }
 
-// gatewayUpstream returns the timeouts and the client certificate that a Gateway, which may be nil, sets for the
+// gatewayUpstreamDefaults returns the timeouts and the client certificate that a Gateway, which may be nil, sets for the
 // backends of a rule. Timeouts in the rule's policy override the Gateway's read and send timeouts.
-func gatewayUpstream(gw *model.Gateway, policy *model.RoutePolicy) model.Upstream {
+func gatewayUpstreamDefaults(gw *model.Gateway, policy *model.RoutePolicy) model.Upstream {
 	if gw == nil {
 		return model.Upstream{}
 	}

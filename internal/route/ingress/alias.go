@@ -7,9 +7,9 @@ import (
 	"minato/internal/model"
 )
 
-// aliasOwner returns the Ingress whose server-alias annotation makes this host an alias. It returns nil if the host has
+// findAliasOwner returns the Ingress whose server-alias annotation makes this host an alias. It returns nil if the host has
 // rules of its own, or is a redirect. Among several candidates, it picks the one whose main host nginx reads first.
-func aliasOwner(key string, ingresses []*model.Ingress) *model.Ingress {
+func findAliasOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 	var owner *model.Ingress
 	for _, ing := range ingresses {
 		for _, rule := range ing.Rules {
@@ -72,7 +72,7 @@ func (h *hostBuilder) addAlias(
 
 	// Every Ingress may supply a certificate for the alias, but only owner decides which host it stands for.
 	for _, ing := range ingresses {
-		h.addTLS(ing)
+		h.addCertificate(ing)
 		if hasRulesForHost(ing, h.key) && ing.AliasedHost() != owner.AliasedHost() {
 			h.addFinding(ing.Name, model.HostTaken.Findingf("the alias %s has no effect, because Ingress %s gives it to %s",
 				h.hostname, owner.Name, main.describeHost()))
@@ -80,8 +80,8 @@ func (h *hostBuilder) addAlias(
 	}
 
 	// Without a certificate of its own, the alias uses that of the main host, if it covers the alias.
-	if main.tls != nil && main.tls.Certificate != nil && main.tls.Certificate.Covers(h.hostname) {
-		h.tls = cmp.Or(h.tls, main.tls)
+	if main.certificates != nil && main.certificates.Certificate != nil && main.certificates.Certificate.Covers(h.hostname) {
+		h.certificates = cmp.Or(h.certificates, main.certificates)
 	}
 }
 
@@ -90,6 +90,6 @@ func mayAliasAllRules(owner *model.Ingress, mainKey string, mainIngresses []*mod
 	if mainKey == "" && !owner.SharesHosts {
 		return false
 	}
-	allowed := newHostBuilder(mainKey).enforceOwnership(mainIngresses)
+	allowed := newHostBuilder(mainKey).filterByHostOwner(mainIngresses)
 	return slices.Contains(allowed, owner)
 }

@@ -60,8 +60,8 @@ func (c *Compiled) hasCanaryWithoutAffinity(main *model.Ingress) bool {
 	return false
 }
 
-// hasOnlyCopies reports whether a canary has paths, and all of them have the same backend as in the main Ingress.
-func (c *Compiled) hasOnlyCopies(canary *model.Ingress) bool {
+// onlyCopiesMainPaths reports whether a canary has paths, and all of them have the same backend as in the main Ingress.
+func (c *Compiled) onlyCopiesMainPaths(canary *model.Ingress) bool {
 	var copies int
 	for _, path := range c.CanaryPaths(canary) {
 		if path.SameBackend {

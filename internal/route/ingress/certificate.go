@@ -9,9 +9,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// addTLS adds the certificate that an Ingress configures for the host, unless an older one already applies to its
+// addCertificate adds the certificate that an Ingress configures for the host, unless an older one already applies to its
 // namespace. A certificate that does not cover the host is replaced by the default certificate.
-func (h *hostBuilder) addTLS(ing *model.Ingress) {
+func (h *hostBuilder) addCertificate(ing *model.Ingress) {
 	entry := findTLSEntry(ing, h.key)
 	if entry == nil {
 		return
@@ -36,10 +36,10 @@ func (h *hostBuilder) addTLS(ing *model.Ingress) {
 			entry.Secret, strings.Join(cert.Names, ", "), h.describeHost()))
 	}
 
-	existing := h.tls.ForNamespace(ing.Name.Namespace)
+	existing := h.certificates.ForNamespace(ing.Name.Namespace)
 	switch {
 	case existing == nil:
-		h.tls = h.tls.Append(tls)
+		h.certificates = h.certificates.Append(tls)
 	case terminatesTLS && existing.Secret != tls.Secret:
 		h.addFinding(ing.Name, model.CertificateUnused.Findingf(
 			"the certificate of %s is that of the older %s; name the same Secret in both",

@@ -23,7 +23,7 @@ func (h *hostBuilder) addDefaultBackend(ing *model.Ingress, rules []ingressRule)
 	case h.key == "":
 		h.reportNginxDifference(ing, "ignores a default backend beside rules without a host")
 	// On a host that has only ingress-nginx rules, only the oldest Ingress may provide the default backend.
-	case h.locationOwners != nil && ing != rules[0].ingress && h.emulateNginx(ing):
+	case h.locationOwners != nil && ing != rules[0].ingress && h.tryEmulateNginx(ing):
 		h.addFinding(ing.Name, model.PathTaken.Sharedf("its default backend has no effect for %s, as in ingress-nginx, "+
 			"because Ingress %s is older; move it there, or add a rule for path /", h.describeHost(), rules[0].ingress.Name))
 		return
@@ -32,11 +32,11 @@ func (h *hostBuilder) addDefaultBackend(ing *model.Ingress, rules []ingressRule)
 	r := newRule(ing, *ing.DefaultBackend, h.hostname)
 	r.IsDefault = true
 	h.hasRules = true
-	h.claimDefault(r)
+	h.claimDefaultRule(r)
 }
 
-// claimDefault makes r the host's default rule. If another Ingress already provides one, it adds a finding instead.
-func (h *hostBuilder) claimDefault(r *ruleBuilder) {
+// claimDefaultRule makes r the host's default rule. If another Ingress already provides one, it adds a finding instead.
+func (h *hostBuilder) claimDefaultRule(r *ruleBuilder) {
 	if h.defaultRule == nil {
 		h.defaultRule = r
 	} else if h.defaultRule.ingress != r.ingress {
@@ -61,7 +61,7 @@ func (h *hostBuilder) addClassDefaultBackend(rules []ingressRule) {
 	service := oldest.TakenOverConfig.Flags.DefaultBackend
 	if service.Name == "" {
 		if h.hostname != "" { // rules without a host may belong to any class
-			h.unmatched = notFoundRule(oldest, h.hostname)
+			h.notFoundRule = notFoundRule(oldest, h.hostname)
 		}
 		return
 	}
@@ -98,9 +98,9 @@ func notFoundRule(ing *model.Ingress, host string) *ruleBuilder {
 	return r
 }
 
-// classFallback returns the rule that sends all unmatched requests to the default backend of a class. It returns nil if
+// classDefaultBackendRule returns the rule that sends all unmatched requests to the default backend of a class. It returns nil if
 // class is nil or has no default backend.
-func classFallback(class *model.ProxyConfig) *table.Rule {
+func classDefaultBackendRule(class *model.ProxyConfig) *table.Rule {
 	if class == nil || class.Flags.DefaultBackend.Name == "" {
 		return nil
 	}

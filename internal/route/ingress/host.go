@@ -13,23 +13,23 @@ import (
 // hostBuilder holds the state of one host while it is compiled.
 type hostBuilder struct {
 	*hostReport
-	key                string
-	hasRules           bool // false if the host has only a certificate
-	tls                *table.TLSEntry
-	otherNamespacesTLS *table.TLSEntry
+	key                         string
+	hasRules                    bool // false if the host has only a certificate
+	certificates                *table.TLSEntry
+	otherNamespacesCertificates *table.TLSEntry
 	ruleSet
 
-	ownerNamespace    string // namespace of the oldest Ingress with rules for the host
-	backtrackingCount int    // number of regular expressions that RE2 does not support
+	ownerNamespace         string // namespace of the oldest Ingress with rules for the host
+	backtrackingRegexCount int    // number of regular expressions that RE2 does not support
 
-	variant        pathVariant
-	locationOwners map[nginxLocation]*model.Ingress // nil unless all rules come from ingress-nginx
-	catchAll       *model.Ingress                   // see findCatchAll
-	displacedRoot  *ruleBuilder                     // the first rule for "/" that lost its path to catchAll
+	variant           pathVariant
+	locationOwners    map[nginxLocation]*model.Ingress // nil unless all rules come from ingress-nginx
+	catchAllIngress   *model.Ingress                   // see findCatchAll
+	displacedRootRule *ruleBuilder                     // the first rule for "/" that lost its path to catchAll
 
 	// These fields are set only for a partition.
-	classUsesRegex bool           // the class treats all paths as regular expressions
-	sharedSecurity *model.HostTLS // TLS handshake settings that an older namespace has chosen, or nil
+	classUsesRegex    bool           // the class treats all paths as regular expressions
+	sharedTLSSettings *model.HostTLS // TLS handshake settings that an older namespace has chosen, or nil
 }
 
 func newHostBuilder(key string) *hostBuilder {
@@ -39,10 +39,10 @@ func newHostBuilder(key string) *hostBuilder {
 // addIngresses adds all Ingresses that name the host, oldest first. If two claim the same path, the older one gets it
 // and the other gets a finding. ingressesForHost is used to look up the main host of an alias.
 func (h *hostBuilder) addIngresses(ingresses []*model.Ingress, ingressesForHost func(key string) []*model.Ingress) {
-	ingresses = h.enforceOwnership(ingresses)
+	ingresses = h.filterByHostOwner(ingresses)
 
 	mainIngresses := withoutCanaries(ingresses)
-	if owner := aliasOwner(h.key, mainIngresses); owner != nil {
+	if owner := findAliasOwner(h.key, mainIngresses); owner != nil {
 		h.addAlias(owner, mainIngresses, ingressesForHost)
 	} else {
 		h.addRules(mainIngresses)
@@ -51,25 +51,25 @@ func (h *hostBuilder) addIngresses(ingresses []*model.Ingress, ingressesForHost 
 
 	for _, ing := range ingresses {
 		if namesHostDirectly(ing, h.key) {
-			h.applyHostFailClosed(ing)
+			h.failHostClosedIfNeeded(ing)
 		}
 	}
-	h.addSecurity(ingresses)
+	h.mergeTLSSettings(ingresses)
 }
 
 // build returns the host for the table, and records its rules in the report.
 func (h *hostBuilder) build() *table.Host {
 	host := &table.Host{
 		HostPattern:        patternForKey(h.key),
-		TLS:                h.tls,
-		TLSSettings:        h.security,
+		TLS:                h.certificates,
+		TLSSettings:        h.tlsSettings,
 		FallThrough:        !h.hasRules, // with only a certificate, a less specific host serves the requests
 		ServerBlock:        h.serverBlock,
 		OwnerNamespace:     h.ownerNamespace,
-		OtherNamespacesTLS: h.otherNamespacesTLS,
+		OtherNamespacesTLS: h.otherNamespacesCertificates,
 	}
-	if h.unmatched != nil {
-		host.Unmatched = h.unmatched.build(h.hostname)
+	if h.notFoundRule != nil {
+		host.Unmatched = h.notFoundRule.build(h.hostname)
 	}
 
 	var ordered []*table.Rule
@@ -106,10 +106,10 @@ func (h *hostBuilder) addRules(ingresses []*model.Ingress) {
 
 	h.addPassthrough(ingresses)
 	for _, ing := range ingresses {
-		h.addTLS(ing)
+		h.addCertificate(ing)
 	}
 
-	h.addRootResponse(rules)
+	h.addResponseForUnmatchedPaths(rules)
 	h.addClassDefaultBackend(rules)
 	h.addAppRoot(rules)
 	if !useRegex {
@@ -123,7 +123,7 @@ func (h *hostBuilder) addRules(ingresses []*model.Ingress) {
 func (h *hostBuilder) orderedRules(ingresses []*model.Ingress) (rules []ingressRule, useRegex bool) {
 	rules = h.collectRules(ingresses)
 	if h.key == "" {
-		h.catchAll = findCatchAll(ingresses)
+		h.catchAllIngress = findCatchAll(ingresses)
 	}
 
 	useRegex = h.classUsesRegex || slices.ContainsFunc(rules, ingressRule.usesRegex)
@@ -201,15 +201,15 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	}
 	// An Ingress with only a default backend takes "/" away. Keep the lost rule, because rankPartitions needs its rank.
 	if isRootPrefix(path) && h.yieldsToCatchAll(ing) {
-		h.displacedRoot = cmp.Or(h.displacedRoot, r)
+		h.displacedRootRule = cmp.Or(h.displacedRootRule, r)
 		return
 	}
 
 	// RE2 cannot compile this expression, so try the backtracking engine. A host may have only a few of those.
 	if useRegex && r.Regexp == nil {
-		h.backtrackingCount++
-		withinLimit := h.backtrackingCount <= pcre.MaxBacktracking
-		problem = r.setBacktracking(withinLimit)
+		h.backtrackingRegexCount++
+		withinLimit := h.backtrackingRegexCount <= pcre.MaxBacktracking
+		problem = r.setBacktrackingRegex(withinLimit)
 	}
 
 	if problem != "" {
@@ -222,7 +222,7 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 		return
 	}
 
-	r.applyExemptions()
+	r.exemptFromAuthAndRedirect()
 	h.reportPathDifferences(r)
 	h.claimPath(r)
 }
@@ -260,9 +260,9 @@ func namesHostDirectly(ing *model.Ingress, key string) bool {
 	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key })
 }
 
-// addRootResponse applies the static response or snippet of the host's oldest Ingress to paths without a rule, as
+// addResponseForUnmatchedPaths applies the static response or snippet of the host's oldest Ingress to paths without a rule, as
 // ingress-nginx does. Ingresses that have no paths and only redirect rely on this.
-func (h *hostBuilder) addRootResponse(rules []ingressRule) {
+func (h *hostBuilder) addResponseForUnmatchedPaths(rules []ingressRule) {
 	if len(rules) == 0 || h.hostname == "" || h.defaultRule != nil {
 		return
 	}

@@ -52,12 +52,12 @@ func Ref(name model.IngressName) table.ObjectRef {
 
 // Compiled holds the compiled hosts of all Ingresses. It is immutable; create one with New and update it with Next.
 type Compiled struct {
-	hosts            table.HostMap[*table.Host]
-	claimsByHost     model.OrderedMap[string, *hostClaims] // keyed by hostKey
-	reportsByHost    model.OrderedMap[string, *hostReport] // keyed by hostKey
-	servedCount      int                                   // number of served Ingresses, not counting canaries
-	takenOverCounts  map[string]int                        // servedCount for each class that was taken over
-	passthroughCount int                                   // number of hosts with TLS passthrough
+	hosts              table.HostMap[*table.Host]
+	claimsByHost       model.OrderedMap[string, *hostClaims] // keyed by hostKey
+	reportsByHost      model.OrderedMap[string, *hostReport] // keyed by hostKey
+	servedIngressCount int                                   // number of served Ingresses, not counting canaries
+	servedCountByClass map[string]int                        // servedIngressCount for each class that was taken over
+	passthroughCount   int                                   // number of hosts with TLS passthrough
 }
 
 // hostClaims lists the Ingresses that name a host, oldest first.
@@ -69,9 +69,9 @@ type HostChange struct{ Old, New *table.Host }
 // New returns a Compiled without any Ingresses.
 func New() *Compiled {
 	return &Compiled{
-		takenOverCounts: map[string]int{},
-		claimsByHost:    model.NewOrderedMap[string, *hostClaims](strings.Compare),
-		reportsByHost:   model.NewOrderedMap[string, *hostReport](strings.Compare),
+		servedCountByClass: map[string]int{},
+		claimsByHost:       model.NewOrderedMap[string, *hostClaims](strings.Compare),
+		reportsByHost:      model.NewOrderedMap[string, *hostReport](strings.Compare),
 	}
 }
 
@@ -82,7 +82,7 @@ func (c *Compiled) Next(changes []model.IngressChange) (*Compiled, []HostChange)
 	}
 
 	next := *c
-	next.takenOverCounts = maps.Clone(c.takenOverCounts)
+	next.servedCountByClass = maps.Clone(c.servedCountByClass)
 	dirty := next.updateClaims(changes)
 
 	var hosts []HostChange
@@ -116,7 +116,7 @@ func (c *Compiled) updateHost(key string) HostChange {
 // compileHost compiles a host from the Ingresses that name it. If ingress-nginx interprets any of their paths
 // differently from minato, it compiles the host a second time with minato's own interpretation, the native variant.
 func (c *Compiled) compileHost(key string, ingresses []*model.Ingress) (*table.Host, *hostReport) {
-	host, report := c.compileVariant(key, ingresses, variantMain)
+	host, report := c.compileVariant(key, ingresses, variantNginx)
 	slices.SortFunc(report.poolUses, poolUse.compareByIngress)
 
 	if report.needsNativeVariant {
@@ -207,14 +207,16 @@ func (c *Compiled) adjustCounts(ing *model.Ingress, delta int) {
 	if ing == nil || !ing.Served || isCanary(ing) {
 		return
 	}
-	c.servedCount += delta
+	c.servedIngressCount += delta
 	if ing.TakenOverConfig != nil {
-		c.takenOverCounts[ing.TakenOverConfig.Class] += delta
+		c.servedCountByClass[ing.TakenOverConfig.Class] += delta
 	}
 }
 
 // HasOnlyClass reports whether all served Ingresses belong to class, which must have been taken over.
-func (c *Compiled) HasOnlyClass(class string) bool { return c.takenOverCounts[class] == c.servedCount }
+func (c *Compiled) HasOnlyClass(class string) bool {
+	return c.servedCountByClass[class] == c.servedIngressCount
+}
 
 // countPassthrough returns 1 if host exists and uses TLS passthrough, and 0 otherwise.
 func countPassthrough(host *table.Host) int {
@@ -225,7 +227,7 @@ func countPassthrough(host *table.Host) int {
 }
 
 // Empty reports whether there is no Ingress to serve.
-func (c *Compiled) Empty() bool { return c.servedCount == 0 }
+func (c *Compiled) Empty() bool { return c.servedIngressCount == 0 }
 
 // Hosts returns the compiled hosts, which are the same on both ports.
 func (c *Compiled) Hosts() table.HostMap[*table.Host] { return c.hosts }
@@ -248,7 +250,7 @@ func (c *Compiled) AddPorts(
 		Number:     HTTPPort,
 		Listeners:  listeners,
 		Controller: class,
-		Fallback:   classFallback(class),
+		Fallback:   classDefaultBackendRule(class),
 		HealthRule: healthRule(healthClass),
 	}
 

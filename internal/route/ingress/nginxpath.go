@@ -18,16 +18,16 @@ import (
 type pathVariant int
 
 const (
-	variantMain   pathVariant = iota // emulate ingress-nginx for the Ingresses that come from it
+	variantNginx  pathVariant = iota // emulate ingress-nginx for the Ingresses that come from it
 	variantNative                    // interpret all paths as in minato's own classes
 )
 
 // isFromNginx reports whether the class of an Ingress was taken over from ingress-nginx.
 func isFromNginx(ing *model.Ingress) bool { return ing.TakenOver && !ing.FromOtherController }
 
-// emulateNginx reports whether to apply a quirk of ingress-nginx to an Ingress. If so, it marks the host as needing a
+// tryEmulateNginx reports whether to apply a quirk of ingress-nginx to an Ingress. If so, it marks the host as needing a
 // native variant, so call it only once the quirk is known to make a difference.
-func (h *hostBuilder) emulateNginx(ing *model.Ingress) bool {
+func (h *hostBuilder) tryEmulateNginx(ing *model.Ingress) bool {
 	if !isFromNginx(ing) || h.variant == variantNative {
 		return false
 	}
@@ -37,7 +37,7 @@ func (h *hostBuilder) emulateNginx(ing *model.Ingress) bool {
 
 // effectivePathType returns the type with which a path of an Ingress is matched.
 func (h *hostBuilder) effectivePathType(ing *model.Ingress, path model.IngressPath, useRegex bool) model.PathType {
-	if path.Type == model.PathStringPrefix && path.Path != "/" && !useRegex && h.emulateNginx(ing) {
+	if path.Type == model.PathStringPrefix && path.Path != "/" && !useRegex && h.tryEmulateNginx(ing) {
 		return model.PathPrefix
 	}
 	return path.Type
@@ -78,7 +78,7 @@ func (h *hostBuilder) applyNginxOrder(rules []ingressRule, nativeRegex bool) (us
 
 	h.assignLocations(rules)
 	nginxRegex := h.anyLocationRequiresRegex()
-	if nginxRegex != nativeRegex && !h.classUsesRegex && h.emulateNginx(rules[0].ingress) {
+	if nginxRegex != nativeRegex && !h.classUsesRegex && h.tryEmulateNginx(rules[0].ingress) {
 		return nginxRegex
 	}
 	return nativeRegex
@@ -88,7 +88,7 @@ func (h *hostBuilder) applyNginxOrder(rules []ingressRule, nativeRegex bool) (us
 func (h *hostBuilder) sortNginxRules(rules []ingressRule) {
 	byAge := func(a, b ingressRule) int { return compareNginxAge(a.ingress, b.ingress) }
 	nginxRules := slices.DeleteFunc(slices.Clone(rules), func(r ingressRule) bool { return !isFromNginx(r.ingress) })
-	if slices.IsSortedFunc(nginxRules, byAge) || !h.emulateNginx(nginxRules[0].ingress) {
+	if slices.IsSortedFunc(nginxRules, byAge) || !h.tryEmulateNginx(nginxRules[0].ingress) {
 		return
 	}
 
@@ -121,7 +121,7 @@ func (h *hostBuilder) assignLocations(rules []ingressRule) {
 // the catch-all Ingress replaces that location.
 func (h *hostBuilder) anyLocationRequiresRegex() bool {
 	for loc, owner := range h.locationOwners {
-		replaced := h.catchAll != nil && loc == rootLocation
+		replaced := h.catchAllIngress != nil && loc == rootLocation
 		if !replaced && requiresRegex(owner, loc.path) {
 			return true
 		}
@@ -163,11 +163,11 @@ func isRootPrefix(path model.IngressPath) bool {
 // yieldsToCatchAll reports whether an Ingress loses the path "/" without a host to the catch-all Ingress, regardless of
 // their ages. If so, it adds a finding.
 func (h *hostBuilder) yieldsToCatchAll(ing *model.Ingress) bool {
-	if h.catchAll == nil || h.catchAll == ing || !h.emulateNginx(ing) {
+	if h.catchAllIngress == nil || h.catchAllIngress == ing || !h.tryEmulateNginx(ing) {
 		return false
 	}
 	h.addFinding(ing.Name, model.PathTaken.Sharedf("as in ingress-nginx, the default backend of Ingress %s gets the "+
-		"other paths of %s; delete one of the two", h.catchAll.Name, h.describeHost()))
+		"other paths of %s; delete one of the two", h.catchAllIngress.Name, h.describeHost()))
 	return true
 }
 
@@ -180,14 +180,14 @@ func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, path model.IngressPath) bo
 	}
 
 	exact := path.Type == model.PathExact
-	if exact && path.Path == "/" && h.emulateNginx(r.ingress) {
+	if exact && path.Path == "/" && h.tryEmulateNginx(r.ingress) {
 		h.addFinding(r.ingress.Name, model.PathTaken.Sharedf(`as in ingress-nginx, the exact path "/" of %s gets no `+
 			"requests beside regular expressions; give it the type Prefix", h.describeHost()))
 		return false
 	}
 
 	needsSlash := !exact && !strings.HasSuffix(path.Path, "/") && !requiresRegex(r.ingress, path.Path)
-	if needsSlash && h.emulateNginx(r.ingress) {
+	if needsSlash && h.tryEmulateNginx(r.ingress) {
 		r.setRegexPath(path.Path + "/")
 	}
 	return true

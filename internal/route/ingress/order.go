@@ -11,16 +11,16 @@ import (
 
 // ruleSet holds the rules of one host while it is compiled.
 type ruleSet struct {
-	passthrough *ruleBuilder
-	paths       []*ruleBuilder
-	defaultRule *ruleBuilder // serves requests that match none of paths
-	serverBlock *table.Rule  // see table.Host.ServerBlock
-	unmatched   *ruleBuilder // see table.Host.Unmatched
-	security    *model.HostTLS
+	passthrough  *ruleBuilder
+	paths        []*ruleBuilder
+	defaultRule  *ruleBuilder // serves requests that match none of paths
+	serverBlock  *table.Rule  // see table.Host.ServerBlock
+	notFoundRule *ruleBuilder // see table.Host.Unmatched
+	tlsSettings  *model.HostTLS
 
-	pathsByMatch map[matchKey]*ruleBuilder
-	hasRegex     bool // at least one of paths is a regular expression
-	sorted       bool // paths is in order of precedence
+	pathsByMatch   map[matchKey]*ruleBuilder
+	hasRegex       bool // at least one of paths is a regular expression
+	pathsAreSorted bool // paths is in order of precedence
 }
 
 // matchKey is a comparable form of table.Match. Rules with equal keys match the same requests.
@@ -48,7 +48,7 @@ func (s *ruleSet) add(r *ruleBuilder) (existing *ruleBuilder) {
 	}
 	s.pathsByMatch[newMatchKey(r.Match)] = r
 	s.paths = append(s.paths, r)
-	s.sorted = false
+	s.pathsAreSorted = false
 	s.hasRegex = s.hasRegex || r.Type == model.PathRegex
 	return nil
 }
@@ -58,9 +58,9 @@ func (s *ruleSet) ruleWithMatch(m table.Match) *ruleBuilder { return s.pathsByMa
 
 // sortedPaths returns the path rules in the order in which they are tried.
 func (s *ruleSet) sortedPaths() []*ruleBuilder {
-	if !s.sorted {
+	if !s.pathsAreSorted {
 		slices.SortStableFunc(s.paths, comparePrecedence)
-		s.sorted = true
+		s.pathsAreSorted = true
 	}
 	return s.paths
 }

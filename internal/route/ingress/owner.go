@@ -8,9 +8,9 @@ import (
 	"minato/internal/model"
 )
 
-// enforceOwnership returns the Ingresses that may use the host, and reports the others. A host belongs to the namespace
+// filterByHostOwner returns the Ingresses that may use the host, and reports the others. A host belongs to the namespace
 // of the oldest Ingress that has rules for it. Rules without a host have no owner: every namespace may add its paths.
-func (h *hostBuilder) enforceOwnership(ingresses []*model.Ingress) []*model.Ingress {
+func (h *hostBuilder) filterByHostOwner(ingresses []*model.Ingress) []*model.Ingress {
 	owner := findHostOwner(h.key, ingresses)
 	if owner == nil {
 		return ingresses
@@ -30,22 +30,22 @@ func (h *hostBuilder) enforceOwnership(ingresses []*model.Ingress) []*model.Ingr
 		}
 
 		if hasRulesForHost(ing, h.key) { // an Ingress that lists the host only in spec.tls claims no requests
-			h.reportRejected(ing)
+			h.reportRejectedIngress(ing)
 		}
 		// A rejected Ingress may still use its wildcard certificate for the hosts of its own namespace.
 		if strings.HasPrefix(h.hostname, "*") && !isCanary(ing) {
-			h.addOtherNamespaceTLS(ing)
+			h.addOtherNamespaceCertificate(ing)
 		}
 	}
 	return allowed
 }
 
-// addOtherNamespaceTLS keeps the wildcard certificate of an Ingress that may not use the wildcard host, so that it
+// addOtherNamespaceCertificate keeps the wildcard certificate of an Ingress that may not use the wildcard host, so that it
 // still applies to the hosts of that Ingress's namespace.
-func (h *hostBuilder) addOtherNamespaceTLS(ing *model.Ingress) {
-	scratch := &hostBuilder{key: h.key, hostReport: h.hostReport, tls: h.otherNamespacesTLS}
-	scratch.addTLS(ing)
-	h.otherNamespacesTLS = scratch.tls
+func (h *hostBuilder) addOtherNamespaceCertificate(ing *model.Ingress) {
+	scratch := &hostBuilder{key: h.key, hostReport: h.hostReport, certificates: h.otherNamespacesCertificates}
+	scratch.addCertificate(ing)
+	h.otherNamespacesCertificates = scratch.certificates
 }
 
 // findHostOwner returns the oldest Ingress with rules for a host, or nil if there is none. It ignores canaries. An
@@ -66,19 +66,19 @@ func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 	return nil
 }
 
-// reportRejected adds findings for an Ingress that may not use the host, and for the host's owner. The owner is told
+// reportRejectedIngress adds findings for an Ingress that may not use the host, and for the host's owner. The owner is told
 // only about the first such Ingress, because anybody can create many of them.
-func (r *hostReport) reportRejected(ing *model.Ingress) {
+func (r *hostReport) reportRejectedIngress(ing *model.Ingress) {
 	subject := "they have"
 	if ing.RestrictsAccess() {
 		subject = "they and their protection have"
 	}
-	if len(r.rejected) == 0 {
+	if len(r.rejectedIngresses) == 0 {
 		r.addFinding(r.owner, model.HostTaken.Findingf("Ingress %s of another namespace has rules for %s too; %s no "+
 			"effect, because the host belongs to this namespace", ing.Name, r.describeHost(), subject))
 	}
 
-	r.rejected = append(r.rejected, ing.Name)
+	r.rejectedIngresses = append(r.rejectedIngresses, ing.Name)
 	r.addFinding(ing.Name, model.HostTaken.Findingf("this Ingress gets no requests for %s, which belongs to "+
 		"namespace %s: Ingress %s is the oldest one with rules for it; choose another host, or let namespaces share "+
 		"hosts with --share-hosts", r.describeHost(), r.owner.Namespace, r.owner))

@@ -52,7 +52,7 @@ func compilePartitions(
 		h := &hostBuilder{hostReport: report, variant: variant}
 		h.classUsesRegex = slices.ContainsFunc(group, func(ing *model.Ingress) bool { return regexClasses[ing.Class] })
 		if len(partitions) > 0 { // newer namespaces must accept the handshake settings of the first, even if it has none
-			h.sharedSecurity = cmp.Or(partitions[0].security, new(model.HostTLS))
+			h.sharedTLSSettings = cmp.Or(partitions[0].tlsSettings, new(model.HostTLS))
 		}
 
 		h.addIngresses(group, nil)
@@ -65,7 +65,7 @@ func compilePartitions(
 	}
 
 	combined.rankPartitions(partitions, ingresses)
-	combined.reportUnsharedSettings(ingresses)
+	combined.reportPerNamespaceSettings(ingresses)
 	combined.reportCatchAllDifferences(ingresses)
 	return buildPartitionedHost(partitions), report
 }
@@ -88,7 +88,7 @@ func findRegexClasses(groups [][]*model.Ingress, variant pathVariant, report *ho
 
 // buildPartitionedHost builds all partitions, and returns the host that contains them.
 func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
-	host := &table.Host{OwnerNamespace: partitions[0].ownerNamespace, TLSSettings: partitions[0].security}
+	host := &table.Host{OwnerNamespace: partitions[0].ownerNamespace, TLSSettings: partitions[0].tlsSettings}
 	var rules []*table.Rule
 	for _, h := range partitions {
 		partition := h.build()
@@ -118,8 +118,8 @@ func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*mod
 		for _, r := range partition.allRules() {
 			// If the default rule has displaced a path "/", rank that path instead. Its rank is copied to the rule below.
 			ranked := r
-			if r == partition.defaultRule && partition.displacedRoot != nil {
-				ranked = partition.displacedRoot
+			if r == partition.defaultRule && partition.displacedRootRule != nil {
+				ranked = partition.displacedRootRule
 			}
 			ranked.Rank = ranked.partitionRank(seniority[ranked.ingress])
 
@@ -137,8 +137,8 @@ func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*mod
 	// A default backend that has displaced a path "/" takes over that path's rank. Otherwise the path "/" of a newer
 	// namespace would win over it.
 	for _, partition := range partitions {
-		if partition.displacedRoot != nil {
-			partition.defaultRule.Rank = partition.displacedRoot.Rank
+		if partition.displacedRootRule != nil {
+			partition.defaultRule.Rank = partition.displacedRootRule.Rank
 		}
 	}
 
@@ -165,7 +165,7 @@ func (h *hostBuilder) reportDuplicateRules(rules []*ruleBuilder) {
 	for _, r := range rules {
 		switch {
 		case r.IsDefault && r.ingress.DefaultBackend != nil:
-			scratch.claimDefault(r)
+			scratch.claimDefaultRule(r)
 		case !r.IsDefault && !r.isSlashRedirect && len(r.Conditions) == 0:
 			scratch.claimPath(r)
 		}
@@ -201,8 +201,8 @@ func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 	return table.Rank{0, kind, uint16(len(path)), seniority} // rankRegexPaths may set the first element later
 }
 
-// reportUnsharedSettings adds findings for annotations that ingress-nginx would also apply to other namespaces' rules.
-func (h *hostBuilder) reportUnsharedSettings(ingresses []*model.Ingress) {
+// reportPerNamespaceSettings adds findings for annotations that ingress-nginx would also apply to other namespaces' rules.
+func (h *hostBuilder) reportPerNamespaceSettings(ingresses []*model.Ingress) {
 	for _, ing := range ingresses {
 		if ing.TakenOver && (ing.Protection().CoversHosts || ing.Server != model.ServerSettings{}) {
 			h.addFinding(ing.Name, model.SettingIgnored.Findingf("unlike in ingress-nginx, its server-snippet and its "+

@@ -47,7 +47,7 @@ func passthroughRule(root *ruleBuilder, rules []*ruleBuilder) *ruleBuilder {
 		access := r.Policy.Access
 		switch {
 		case r.FailsClosed():
-			protection = r.protection
+			protection = r.unsupportedProtection
 		case access == nil:
 			// Nothing to enforce.
 		case access == root.Policy.Access && access.Basic == nil && access.External == nil:

@@ -13,7 +13,7 @@ import (
 
 // failClosed records protection that minato cannot provide. If any is requested, the rule rejects all requests.
 func (r *ruleBuilder) failClosed(protection model.UnsupportedProtection) {
-	r.protection = protection
+	r.unsupportedProtection = protection
 	if protection.IsRequested() {
 		r.FailClosedReason = FailClosedFinding(protection, r.Passthrough).String()
 	}
@@ -118,12 +118,12 @@ func samplePath(expr *regexp.Regexp) string {
 	}
 
 	var b strings.Builder
-	writeSample(&b, tree.Simplify())
+	writeSampleMatch(&b, tree.Simplify())
 	return "/" + strings.TrimPrefix(b.String(), "/")
 }
 
-// writeSample writes a short string that matches a parsed regular expression. It omits all optional parts.
-func writeSample(b *strings.Builder, node *syntax.Regexp) {
+// writeSampleMatch writes a short string that matches a parsed regular expression. It omits all optional parts.
+func writeSampleMatch(b *strings.Builder, node *syntax.Regexp) {
 	switch node.Op {
 	case syntax.OpLiteral:
 		b.WriteString(string(node.Rune))
@@ -136,10 +136,10 @@ func writeSample(b *strings.Builder, node *syntax.Regexp) {
 	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
 		b.WriteByte('x')
 	case syntax.OpAlternate:
-		writeSample(b, node.Sub[0])
+		writeSampleMatch(b, node.Sub[0])
 	case syntax.OpConcat, syntax.OpCapture, syntax.OpPlus:
 		for _, sub := range node.Sub {
-			writeSample(b, sub)
+			writeSampleMatch(b, sub)
 		}
 	}
 }

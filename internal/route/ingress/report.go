@@ -36,7 +36,7 @@ func (c *Compiled) Report(ing *model.Ingress) Report {
 		}
 	}
 
-	if c.hasOnlyCopies(ing) {
+	if c.onlyCopiesMainPaths(ing) {
 		report.Findings.Add(model.CanaryUnused.Sharedf("this canary has no effect, because all its paths have the same " +
 			"backends as in the main Ingress; name the Service of the new version"))
 	}
@@ -68,7 +68,7 @@ func (r *Report) addProtectionFinding(ing *model.Ingress) {
 func (c *Compiled) HostRejections(host *table.Host) []string {
 	var reasons []string
 	report, _ := c.reportsByHost.Get(hostKey(host.Name))
-	for _, name := range report.rejected {
+	for _, name := range report.rejectedIngresses {
 		reasons = append(reasons,
 			fmt.Sprintf("Ingress %s: %s belongs to namespace %s", name, report.describeHost(), report.owner.Namespace))
 	}
@@ -104,7 +104,7 @@ func UnservedFindings(s *model.Snapshot, host string) model.Findings {
 type hostReport struct {
 	hostname           string              // as written in the rules
 	owner              model.IngressName   // the Ingress whose namespace owns the host; empty if there is no owner
-	rejected           []model.IngressName // Ingresses of other namespaces that have rules for the host
+	rejectedIngresses  []model.IngressName // Ingresses of other namespaces that have rules for the host
 	findings           map[model.IngressName]model.Findings
 	canaryPaths        map[model.IngressName][]CanaryPath
 	poolUses           []poolUse // sorted by Ingress once the host is compiled

@@ -14,9 +14,9 @@ import (
 // ruleBuilder holds a table.Rule while it is compiled.
 type ruleBuilder struct {
 	table.Rule
-	ingress         *model.Ingress
-	protection      model.UnsupportedProtection // set only by failClosed
-	isSlashRedirect bool                        // the rule was generated to redirect "/path" to "/path/"
+	ingress               *model.Ingress
+	unsupportedProtection model.UnsupportedProtection // set only by failClosed
+	isSlashRedirect       bool                        // the rule was generated to redirect "/path" to "/path/"
 }
 
 // defaultHSTS is the Strict-Transport-Security header that ingress-nginx sends by default. Browsers ignore it if they
@@ -106,10 +106,10 @@ func (r *ruleBuilder) setRegexPath(expr string) {
 	r.Regexp, _ = regexp.Compile("(?i)^" + expr)
 }
 
-// setBacktracking compiles an expression that RE2 does not support with the backtracking engine. withinLimit is false
+// setBacktrackingRegex compiles an expression that RE2 does not support with the backtracking engine. withinLimit is false
 // if the host already has too many such expressions. If the expression cannot be used, a protected rule fails closed;
 // for an unprotected rule, the problem is returned.
-func (r *ruleBuilder) setBacktracking(withinLimit bool) (problem string) {
+func (r *ruleBuilder) setBacktrackingRegex(withinLimit bool) (problem string) {
 	// Regexp matches at least all paths that the real expression matches.
 	r.Regexp = literalPrefixRegexp(r.OriginalPath)
 	if withinLimit {
@@ -125,7 +125,7 @@ func (r *ruleBuilder) setBacktracking(withinLimit bool) (problem string) {
 	}
 
 	// Whatever the expression matches, those requests must not reach a backend unprotected.
-	protection := r.protection
+	protection := r.unsupportedProtection
 	protection.Annotations = append(slices.Clip(protection.Annotations),
 		fmt.Sprintf("path %s (an expression that minato does not support)", r.OriginalPath))
 	r.failClosed(protection)

@@ -16,16 +16,16 @@ func failsWholeHostClosed(ing *model.Ingress) bool {
 	return ing.Protection().CoversHosts && (!isCanary(ing) || ing.Server.ClientCertificates)
 }
 
-// applyHostFailClosed makes other rules of the host fail closed if ing asks for unsupported host-wide protection, such
+// failHostClosedIfNeeded makes other rules of the host fail closed if ing asks for unsupported host-wide protection, such
 // as client certificates. Unsupported verification of backends affects only the rules that use TLS to their backends.
-func (h *hostBuilder) applyHostFailClosed(ing *model.Ingress) {
+func (h *hostBuilder) failHostClosedIfNeeded(ing *model.Ingress) {
 	wholeHost := failsWholeHostClosed(ing)
 	if !wholeHost && !ing.Server.VerifiesBackends {
 		return
 	}
 
 	if wholeHost {
-		h.failUnmatchedClosed()
+		h.restrictUnmatchedPathsTo404()
 	}
 	for _, r := range h.allRules() {
 		usesBackendTLS := r.FirstPool().Upstream.Protocol.UsesTLS() && !r.Passthrough
@@ -39,13 +39,13 @@ func (h *hostBuilder) applyHostFailClosed(ing *model.Ingress) {
 	}
 }
 
-// failUnmatchedClosed makes sure that paths without a rule get nothing but a 404.
-func (h *hostBuilder) failUnmatchedClosed() {
+// restrictUnmatchedPathsTo404 makes sure that paths without a rule get nothing but a 404.
+func (h *hostBuilder) restrictUnmatchedPathsTo404() {
 	h.serverBlock = nil // its locations could forward requests with proxy_pass
 
 	// The difference between 401 and 404 would reveal whether a password is correct.
-	if h.unmatched != nil {
-		h.unmatched.editPolicy(func(p *model.RoutePolicy) { p.Access = nil })
+	if h.notFoundRule != nil {
+		h.notFoundRule.editPolicy(func(p *model.RoutePolicy) { p.Access = nil })
 	}
 }
 
@@ -102,10 +102,10 @@ func (h *hostBuilder) findAppRootIngress(rules []ingressRule) *model.Ingress {
 	return winner
 }
 
-// applyExemptions turns off the HTTPS redirect and authentication for exempt paths, so that a certificate authority can
+// exemptFromAuthAndRedirect turns off the HTTPS redirect and authentication for exempt paths, so that a certificate authority can
 // reach ACME challenges. As in ingress-nginx, the rule's path decides rather than the request's, and source IP lists
 // still apply.
-func (r *ruleBuilder) applyExemptions() {
+func (r *ruleBuilder) exemptFromAuthAndRedirect() {
 	noAuthPrefixes := []string{model.ACMEChallengePath}
 	noRedirectPrefixes := []string{model.ACMEChallengePath}
 	if class := r.ingress.TakenOverConfig; class != nil {

@@ -11,27 +11,27 @@ import (
 
 // serverBlockKey lists the sources of the snippets that make up a server block. Each field may be nil.
 type serverBlockKey struct {
-	oldest     *model.Ingress // the host's oldest Ingress with a server-snippet
-	additional *model.Ingress // the rule's own Ingress, if its server-snippet applies as well
-	class      *model.ProxyConfig
+	oldestIngress *model.Ingress // the host's oldest Ingress with a server-snippet
+	ownIngress    *model.Ingress // the rule's own Ingress, if its server-snippet applies as well
+	class         *model.ProxyConfig
 }
 
 // inheritanceKey is equal for rules that end up with the same settings after inheriting from their server block. Such
 // rules share one result, so the work does not grow with the number of paths times the number of directives.
 type inheritanceKey struct {
-	ingress                     *model.Ingress
-	snippet                     *model.Snippet
-	headerCount                 int
-	noAccess, usesIngressAccess bool
+	ingress                               *model.Ingress
+	snippet                               *model.Snippet
+	headerCount                           int
+	hasNoAccessControl, usesIngressAccess bool
 }
 
 func newInheritanceKey(r *ruleBuilder) inheritanceKey {
 	return inheritanceKey{
-		ingress:           r.ingress,
-		snippet:           r.Policy.Snippet,
-		headerCount:       len(r.Policy.ResponseHeaders),
-		noAccess:          r.Policy.Access == nil,
-		usesIngressAccess: r.Policy.Access == r.ingress.Policy().Access,
+		ingress:            r.ingress,
+		snippet:            r.Policy.Snippet,
+		headerCount:        len(r.Policy.ResponseHeaders),
+		hasNoAccessControl: r.Policy.Access == nil,
+		usesIngressAccess:  r.Policy.Access == r.ingress.Policy().Access,
 	}
 }
 
@@ -61,7 +61,7 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 
 	// Let each rule inherit from its server block. Rules with the same key copy the result from the first of them.
 	inherited := map[inheritanceKey]*ruleBuilder{}
-	for _, r := range append(h.allRules(), h.unmatched) {
+	for _, r := range append(h.allRules(), h.notFoundRule) {
 		if r == nil || r.Passthrough {
 			continue
 		}
@@ -91,7 +91,7 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 // chooseServerSnippets decides which snippets make up the server block for the rules of ing, and adds a finding if its
 // own server-snippet is ignored. oldest is the host's oldest Ingress with a server-snippet, or nil.
 func (h *hostBuilder) chooseServerSnippets(ing, oldest *model.Ingress) serverBlockKey {
-	key := serverBlockKey{oldest: oldest, class: ing.TakenOverConfig}
+	key := serverBlockKey{oldestIngress: oldest, class: ing.TakenOverConfig}
 	snippet := ing.Server.Snippet
 	if snippet == nil || (oldest != nil && snippet.Raw == oldest.Server.Snippet.Raw) {
 		return key
@@ -103,7 +103,7 @@ func (h *hostBuilder) chooseServerSnippets(ing, oldest *model.Ingress) serverBlo
 		return key
 	}
 
-	key.additional = ing
+	key.ownIngress = ing
 	return key
 }
 
@@ -111,7 +111,7 @@ func (h *hostBuilder) chooseServerSnippets(ing, oldest *model.Ingress) serverBlo
 // It returns nil if there are no snippets.
 func (h *hostBuilder) newServerBlock(key serverBlockKey, ing *model.Ingress) *table.Rule {
 	var merged *model.Snippet
-	for _, source := range []*model.Ingress{key.oldest, key.additional} {
+	for _, source := range []*model.Ingress{key.oldestIngress, key.ownIngress} {
 		if source != nil {
 			h.reportFailClosedSnippet(source, source.Server.Snippet)
 			merged = merged.Merge(source.Server.Snippet)
@@ -131,7 +131,7 @@ func (h *hostBuilder) newServerBlock(key serverBlockKey, ing *model.Ingress) *ta
 		return nil
 	}
 
-	r := newBareRule(cmp.Or(key.oldest, ing))
+	r := newBareRule(cmp.Or(key.oldestIngress, ing))
 	r.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever, Snippet: merged}
 	return r.build(h.hostname)
 }

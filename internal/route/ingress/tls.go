@@ -9,9 +9,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// addSecurity merges the TLS settings of the host's Ingresses. As in ingress-nginx, the oldest Ingress with a setting
+// mergeTLSSettings merges the TLS settings of the host's Ingresses. As in ingress-nginx, the oldest Ingress with a setting
 // decides for all of them, even if it is a canary. The cipher suites of a canary are ignored.
-func (h *hostBuilder) addSecurity(ingresses []*model.Ingress) {
+func (h *hostBuilder) mergeTLSSettings(ingresses []*model.Ingress) {
 	oldest := slices.IndexFunc(ingresses, func(ing *model.Ingress) bool {
 		return !isCanary(ing) && hasRulesForHost(ing, h.key)
 	})
@@ -20,8 +20,8 @@ func (h *hostBuilder) addSecurity(ingresses []*model.Ingress) {
 	}
 
 	security := model.HostTLS{ProxyConfig: ingresses[oldest].ProxyConfig()}
-	if h.security != nil { // an alias starts with the settings of its main host
-		security = *h.security
+	if h.tlsSettings != nil { // an alias starts with the settings of its main host
+		security = *h.tlsSettings
 	}
 
 	// The oldest ssl-ciphers annotation wins. Among rules without a host, an older namespace has already chosen.
@@ -31,7 +31,7 @@ func (h *hostBuilder) addSecurity(ingresses []*model.Ingress) {
 		if isCanary(ing) || suites == 0 {
 			continue
 		}
-		if h.sharedSecurity != nil && h.sharedSecurity.Suites != suites {
+		if h.sharedTLSSettings != nil && h.sharedTLSSettings.Suites != suites {
 			h.addFinding(ing.Name, model.SettingIgnored.Findingf(
 				"annotation ssl-ciphers has no effect, because another namespace has older %s", h.describeHost()))
 			continue
@@ -44,7 +44,7 @@ func (h *hostBuilder) addSecurity(ingresses []*model.Ingress) {
 
 	classHasSettings := security.ProxyConfig != nil && !security.ProxyConfig.TLS.IsZero()
 	if security.ClientAuth != nil || security.Suites != 0 || classHasSettings {
-		h.security = new(security)
+		h.tlsSettings = new(security)
 	}
 	if len(withTLS) > 0 {
 		h.applyBackendTLS(withTLS)
@@ -74,16 +74,16 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 			continue
 		}
 
-		// Rules without a host share one TLS handshake, which the oldest namespace decides (sharedSecurity). If that
+		// Rules without a host share one TLS handshake, which the oldest namespace decides (sharedTLSSettings). If that
 		// handshake requests no certificate, none can be checked.
 		switch {
-		case h.sharedSecurity != nil && !h.sharedSecurity.ClientAuth.RequestsCertificate():
+		case h.sharedTLSSettings != nil && !h.sharedTLSSettings.ClientAuth.RequestsCertificate():
 			h.failAllClosed(ing, "other namespaces have rules without a host too")
 		case chosen == nil:
 			chosen, chosenBy = auth, ing
 		case auth.Equal(*chosen):
 			// No conflict.
-		case h.nginxPrefers(ing, chosenBy):
+		case h.nginxPrefersClientAuthOf(ing, chosenBy):
 			// minato would keep chosen, but ingress-nginx would use auth. Use the stricter one, or fail closed if neither is.
 			if auth.IsAsStrictAs(*chosen) {
 				chosen, chosenBy = auth, ing
@@ -111,9 +111,9 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 	return chosen
 }
 
-// nginxPrefers reports whether ingress-nginx would use the client certificate settings of ing rather than those of
+// nginxPrefersClientAuthOf reports whether ingress-nginx would use the client certificate settings of ing rather than those of
 // other. It uses the oldest Ingress that has paths for the host.
-func (h *hostBuilder) nginxPrefers(ing, other *model.Ingress) bool {
+func (h *hostBuilder) nginxPrefersClientAuthOf(ing, other *model.Ingress) bool {
 	if !ing.TakenOver || !other.TakenOver || !h.hasPaths(ing) {
 		return false
 	}
@@ -137,7 +137,7 @@ func (r *ruleBuilder) involvesIngress(ing *model.Ingress) bool {
 func (h *hostBuilder) reportPlainHTTPBypass(ing *model.Ingress, auth *model.ClientAuth) {
 	servesPlainHTTP := func(r *ruleBuilder) bool {
 		mode := r.ingress.Policy().HTTPSRedirect
-		return mode == model.RedirectNever || (mode == model.RedirectTLSHosts && h.tls == nil)
+		return mode == model.RedirectNever || (mode == model.RedirectTLSHosts && h.certificates == nil)
 	}
 	if auth.Mode == model.ClientAuthRequired && auth.Subject == nil && slices.ContainsFunc(h.allRules(), servesPlainHTTP) {
 		h.addFinding(ing.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client "+
@@ -147,7 +147,7 @@ func (h *hostBuilder) reportPlainHTTPBypass(ing *model.Ingress, auth *model.Clie
 
 // failAllClosed makes the whole host fail closed, because the client certificates that ing asks for cannot be checked.
 func (h *hostBuilder) failAllClosed(ing *model.Ingress, reason string) {
-	h.failUnmatchedClosed()
+	h.restrictUnmatchedPathsTo404()
 	h.failRulesClosed(ing, reason, func(*ruleBuilder) bool { return true })
 }
 
