@@ -33,8 +33,8 @@ import (
 // Programmer is a component that makes addresses reachable, such as the dataplane.
 type Programmer interface {
 	Name() string
-	// Program sets up everything in next. It may add and change state, but must leave deletions to Reap. A Service in
-	// failed keeps its previous programming. If err is not nil, no Service can be relied on.
+	// Program adds and updates the state for the Services in next, but leaves deletions to Reap. failed lists the Services
+	// that could not be updated and keep their previous state. If err is not nil, any Service may be broken.
 	Program(ctx context.Context, next *model.Snapshot) (failed map[model.ServiceName]error, err error)
 	// Reap deletes everything that is not in next, but nothing that belongs to a failed Service. It is called only
 	// after every Publisher has withdrawn the deleted addresses.
@@ -44,16 +44,16 @@ type Programmer interface {
 // Publisher is a component that makes addresses known to clients, such as DNS, announcements or Ingress.
 type Publisher interface {
 	Name() string
-	// Withdraw removes the addresses that are no longer in next from all records. If all addresses of a record have been
-	// replaced, it may keep the old ones until Publish, so that the name always resolves.
+	// Withdraw stops announcing the addresses that are no longer in next. If that would leave a DNS name without any
+	// address although it has new ones, the old addresses may stay until Publish.
 	Withdraw(ctx context.Context, next *model.Snapshot) error
-	// Publish announces everything in next. A Service for which held returns true keeps the records that it has after
-	// Withdraw. After an error, deleted Services are not reaped, unless the error wraps ErrWithdrawn.
+	// Publish announces the addresses in next. held returns true for a Service whose programming failed, and Publish must
+	// leave that Service's records as they are. An error prevents Reap, unless it wraps ErrWithdrawn.
 	Publish(ctx context.Context, next *model.Snapshot, held func(model.ServiceName) bool) error
 }
 
-// ErrWithdrawn marks a Publish error after which reaping is safe: everything removed was withdrawn, only additions
-// failed. The error is reported and Publish is retried.
+// ErrWithdrawn is wrapped by a Publish error if only adding new addresses failed. All deleted addresses were withdrawn,
+// so Reap may still run. The error is reported and Publish is retried.
 var ErrWithdrawn = errors.New("not everything new is published")
 
 // DriftDetector is a Programmer that can detect when another process has changed its state in the kernel. The next call
@@ -78,16 +78,15 @@ type Config struct {
 	Board       *status.Board
 	Log         *slog.Logger
 	Progress    *Progress // records whether the Loop keeps up with changes
-	// Plan runs the components' planning without applying the result. After a panic, the Loop passes Plan to the Source,
-	// if that is an Isolator, to find the objects that caused the panic.
+	// Plan computes what the components would do with a snapshot, without doing it. After a panic, the Source uses Plan to
+	// find the objects that caused the panic; see Isolator.
 	Plan model.Planner
-	// Paused reports whether drift detection is suspended, so that changes to the kernel by other processes are left
-	// alone.
+	// Paused returns true while the Loop must not repair changes that other processes make in the kernel.
 	Paused func() bool
 
-	// DebounceDelay and MaxDebounceDelay batch the changes that arrive within MaxDebounceDelay of the last round. The next
-	// round starts after DebounceDelay without a change, or after MaxDebounceDelay at the latest. The defaults are 1 ms
-	// and 10 ms.
+	// DebounceDelay and MaxDebounceDelay batch a burst of changes into one round. The round starts when no change has
+	// arrived for DebounceDelay (default 1 ms), or after MaxDebounceDelay (default 10 ms). A change is applied at once if
+	// the last round ended at least MaxDebounceDelay ago.
 	DebounceDelay, MaxDebounceDelay time.Duration
 	MinRetryDelay, MaxRetryDelay    time.Duration // backoff after errors; by default it doubles from 100 ms to 30 s
 	DriftCheckInterval              time.Duration // how often DriftDetectors run; the default is one second
@@ -102,8 +101,8 @@ func (c *Config) setDefaults() {
 	c.Progress = cmp.Or(c.Progress, new(Progress))
 }
 
-// unprogrammedServicesError counts the Services whose records a Publisher does not update, because their programming failed. It is an
-// error so that it appears on the status.Board.
+// unprogrammedServicesError is the number of Services that a Publisher skipped because their programming failed. It is
+// an error so that it appears on the status.Board.
 type unprogrammedServicesError int
 
 func (n unprogrammedServicesError) Error() string {

@@ -40,7 +40,6 @@ func (l *Loop) Run(ctx context.Context) error {
 	backoff := l.cfg.MinRetryDelay
 	var lastRoundAt time.Time
 	for {
-		// Wait for a reason to run a round.
 		select {
 		case <-ctx.Done():
 			return nil
@@ -66,7 +65,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			continue
 		}
 
-		l.roundPanicked = false // callPhase sets it again if a component panics
+		l.roundPanicked = false
 		applied := l.runRound(ctx, l.view.snapshotForNode(next))
 		l.quarantineIfPanicked(next)
 		lastRoundAt = time.Now()
@@ -107,7 +106,7 @@ func (l *Loop) debounceChanges(ctx context.Context, changed <-chan struct{}) {
 // detectDrift runs every DriftDetector, and reports whether the kernel's state needs repair. A detector that panics
 // counts as drift.
 func (l *Loop) detectDrift(ctx context.Context) bool {
-	// The check counts as pending work, so that Progress shows if the kernel does not respond.
+	// Count the check as pending work, so that Progress shows the Loop as stuck if a kernel call hangs.
 	wasIdle := l.cfg.Progress.markWaiting()
 
 	needsRepair := false
@@ -129,20 +128,19 @@ func (l *Loop) detectDrift(ctx context.Context) bool {
 		needsRepair = needsRepair || drifted || l.panickedComponents[programmer.Name()]
 	}
 
-	// There is nothing to repair, so undo markWaiting. Work that was pending before the check stays pending.
+	// If this check was the only pending work and found no drift, the Loop is idle again.
 	if wasIdle && !needsRepair {
 		l.cfg.Progress.clearWaiting()
 	}
 	return needsRepair
 }
 
-// nodeView turns cluster snapshots into the view of one node. It reuses the same *model.Node until the API object
-// changes, because model.Diff compares pointers. If the Node is deleted from the API, its last known state stays in
-// use.
+// nodeView supplies Snapshot.Node, the Node for which the Loop applies a snapshot. It keeps the same pointer while the
+// API object is unchanged or deleted, because model.Diff compares pointers.
 type nodeView struct {
 	configuredNode model.Node  // from Config.Node
 	apiNode        *model.Node // the version last seen in the API
-	mergedNode     *model.Node // apiNode, completed from configured
+	mergedNode     *model.Node // apiNode, with missing fields taken from configuredNode
 }
 
 func newNodeView(configured model.Node) nodeView {

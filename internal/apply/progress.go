@@ -5,24 +5,25 @@ import (
 	"time"
 )
 
-// Progress records whether a Loop keeps up with changes. If the Loop is stuck in a kernel call or in retries, Progress
-// shows since when. The zero value is ready to use, and it is safe for concurrent use.
+// Progress records when a Loop last applied all changes, and how long newer changes have been waiting. Health checks
+// use it to detect a stuck Loop. The zero value is ready to use, and it is safe for concurrent use.
 type Progress struct {
 	mu                sync.Mutex
 	waitingSince      time.Time // when the oldest pending change arrived; zero if there is none
 	appliedAt         time.Time // when everything was last applied
-	lastRoundQueuedAt time.Time // the value of waitingSince just before appliedAt
+	lastRoundQueuedAt time.Time // when the oldest change of the last applied round arrived
 }
 
-// Times returns since when a change has been pending, and when everything was last applied. Each is zero if there is no
-// such time. A round counts as applied even if the kernel rejected individual Services, because all others work.
+// Times returns when the oldest pending change arrived, and when the Loop last applied all changes. Either time may be
+// zero. Errors that affect only some Services do not keep a change pending.
 func (p *Progress) Times() (waitingSince, appliedAt time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.waitingSince, p.appliedAt
 }
 
-// QueuedAt returns when the changes of the latest round started waiting, or the zero time if there were none.
+// QueuedAt returns when the oldest pending change arrived. If nothing is pending, it returns that time for the last
+// applied round, which may be zero.
 func (p *Progress) QueuedAt() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

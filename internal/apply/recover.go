@@ -7,9 +7,8 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Resetter is a component that updates its state incrementally, so that a panic may leave the state inconsistent. A
-// component that does not implement it must be able to repeat an interrupted phase. All components must release their
-// locks with defer.
+// Resetter is implemented by components whose internal state may be inconsistent after a panic. All other components
+// must be safe to call again after a panic. Every component must release its locks with defer.
 type Resetter interface {
 	// Reset discards or rebuilds the state. It is called after a panic, before any further phase of the component.
 	Reset()
@@ -23,8 +22,8 @@ type Isolator interface {
 // component is a Programmer or a Publisher.
 type component interface{ Name() string }
 
-// callPhase runs one phase of a component, and converts a panic into an error. It also records the panic, so that the
-// component is reset before its next phase, and the Loop looks for the cause after the round.
+// callPhase calls a method of component c through phase, and converts a panic into an error. If the previous call to c
+// panicked, it resets c first.
 func (l *Loop) callPhase(c component, phase func() error) (err error) {
 	panicErr := guard.Run(func() {
 		if resetter, ok := c.(Resetter); ok && l.panickedComponents[c.Name()] {
@@ -54,13 +53,14 @@ func (l *Loop) quarantineIfPanicked(snapshot *model.Snapshot) {
 	}
 }
 
-// plannerForNode wraps plan so that it gets each snapshot as the node sees it.
+// plannerForNode wraps plan so that each snapshot passed to it has Snapshot.Node set, as in a real round.
 func plannerForNode(plan model.Planner, view nodeView) model.Planner {
 	return func(s *model.Snapshot) model.Planner {
 		// A Planner may be called several times, so each call works on its own copy of the view.
 		nextView := view
 		if s.NodeByName(view.configuredNode.Name) == nil && view.apiNode != nil {
-			// The caller has left out the Node to test whether it causes the panic, so do not use its last known state.
+			// The Isolator removes the Node from a snapshot to test whether the Node causes the panic. Forget the cached Node
+			// too, or the test would still use it.
 			nextView = newNodeView(view.configuredNode)
 		}
 

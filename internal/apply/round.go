@@ -9,17 +9,18 @@ import (
 	"minato/internal/model"
 )
 
-// round is one attempt to apply the snapshot next to the node.
+// round is one attempt to apply a snapshot to the node.
 type round struct {
 	*Loop
 	snapshot           *model.Snapshot
 	errs               map[string]error // by component name
-	failedServices     serviceErrors    // merged from all Programmers
-	programFailed      bool             // a Programmer failed as a whole
+	failedServices     serviceErrors    // the Services that any Programmer could not program
+	programFailed      bool             // a Programmer returned an error that is not limited to some Services
 	mayAnnounceDeleted bool             // a Publisher failed, and may still announce deleted addresses
 }
 
-// runRound runs the four phases for next and reports the results. It returns true if everything was applied.
+// runRound applies next in four phases, and reports the results to the status.Board. It returns true if there were no
+// errors.
 func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
 	r := round{Loop: l, snapshot: next, errs: map[string]error{}, failedServices: serviceErrors{}}
 	r.withdrawAddresses(ctx)
@@ -30,7 +31,7 @@ func (l *Loop) runRound(ctx context.Context, next *model.Snapshot) bool {
 		return false
 	}
 
-	// Errors of single Services or of Publishers still count as progress, because everything else works.
+	// A failed Service or Publisher does not mean that the Loop is stuck, because everything else was applied.
 	if !r.programFailed {
 		l.cfg.Progress.markApplied()
 	}
@@ -56,7 +57,7 @@ func (r *round) withdrawAddresses(ctx context.Context) {
 	}
 }
 
-// programServices runs every Programmer. It records in r whether one failed as a whole, and which Services failed.
+// programServices calls Program on every Programmer, and records the errors in r.
 func (r *round) programServices(ctx context.Context) {
 	for _, programmer := range r.cfg.Programmers {
 		var failed map[model.ServiceName]error
@@ -76,8 +77,8 @@ func (r *round) programServices(ctx context.Context) {
 	}
 }
 
-// isUnprogrammed reports whether a Service must keep its previous records because its programming failed. If a Programmer
-// failed as a whole, that applies to all proxied Services. Headless and ExternalName Services need no programming.
+// isUnprogrammed reports whether programming a Service failed in this round, so that Publishers must not update its
+// records. A general error of a Programmer affects all Services that the dataplane handles.
 func (r *round) isUnprogrammed(name model.ServiceName) bool {
 	if _, failed := r.failedServices[name]; failed {
 		return true
@@ -94,21 +95,21 @@ func (r *round) publishAddresses(ctx context.Context) {
 	for _, publisher := range r.cfg.Publishers {
 		err := r.callPhase(publisher, func() error { return publisher.Publish(ctx, r.snapshot, r.isUnprogrammed) })
 		if err != nil {
-			// Unless the Publisher confirms that it has withdrawn the deleted addresses, they must not be reaped.
+			// After an error, clients may still be sent to deleted addresses. Only ErrWithdrawn rules that out.
 			if !errors.Is(err, ErrWithdrawn) {
 				r.mayAnnounceDeleted = true
 			}
 			r.recordError(publisher.Name(), fmt.Errorf("publish addresses: %w", err))
 		}
 
-		// A Publisher that had to skip unprogrammed Services has not applied the whole revision.
+		// The Publisher skipped the Services whose programming failed, so report it as not up to date.
 		if count := r.countUnprogrammed(); count > 0 {
 			r.recordError(publisher.Name(), unprogrammedServicesError(count))
 		}
 	}
 }
 
-// countUnprogrammed returns the number of Services that keep their previous records in this round.
+// countUnprogrammed returns the number of Services for which isUnprogrammed is true.
 func (r *round) countUnprogrammed() int {
 	if !r.programFailed {
 		return len(r.failedServices)
