@@ -55,7 +55,7 @@ func (r *reader) readCORS() {
 		case corsHostPattern.MatchString(origin): // a host without a scheme is only skipped
 			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", origin)
 		default:
-			r.reportProblemSharedWithNginx("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
+			r.reportHint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
 				redact.URL(origin))
 			allowAll = true
 		}
@@ -117,7 +117,7 @@ func (r *reader) readAccessControl() {
 	case "any":
 		access.SatisfyAny = true
 	default:
-		r.reportProblemSharedWithNginx("satisfy", `all checks must pass; write "any" or "all"`)
+		r.reportHint("satisfy", `all checks must pass; write "any" or "all"`)
 	}
 
 	if len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil || access.External != nil {

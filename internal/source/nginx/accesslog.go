@@ -46,13 +46,13 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 	format := cmp.Or(keys.getString("log-format-upstream"), defaultLogFormat)
 	unknown := parseLogFormat(format, log)
 	if len(unknown) > 0 {
-		keys.reportProblemSharedWithNginx("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
+		keys.reportHint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
 
 	// The skipped URLs have the same syntax as the lists of blocked headers, so borrow that parser.
 	var scratch GlobalConfig
 	if err := scratch.addBlockedHeaders("request_uri", keys.getString("skip-access-log-urls")); err != nil {
-		keys.reportProblemSharedWithNginx("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
+		keys.reportHint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
 	}
 	for _, rule := range scratch.BlockedHeaders {
 		log.SkipURLs = append(log.SkipURLs, rule.Pattern)
@@ -73,12 +73,12 @@ func checkLogDestination(keys *reader) {
 	for _, key := range []string{"access-log-path", "http-access-log-path"} {
 		path := cmp.Or(keys.getString(key), "/dev/stdout")
 		if !containsWord("/dev/stdout /var/log/nginx/access.log", path) {
-			keys.reportProblemSharedWithNginx(key, onlyStdout)
+			keys.reportHint(key, onlyStdout)
 		}
 	}
 
 	if keys.getBool("enable-syslog") {
-		keys.reportProblemSharedWithNginx("enable-syslog", onlyStdout)
+		keys.reportHint("enable-syslog", onlyStdout)
 	}
 	keys.markHandled("syslog-host", "syslog-port")
 }

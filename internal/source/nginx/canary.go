@@ -64,7 +64,7 @@ func (r *reader) readCanary() {
 
 	if !r.getBool("canary") {
 		if canary.IgnoreAffinity {
-			r.reportProblemSharedWithNginx(canaryBehaviorAnnotation, "it has no effect on a main Ingress; put it on the canary Ingress")
+			r.reportHint(canaryBehaviorAnnotation, "it has no effect on a main Ingress; put it on the canary Ingress")
 			// Tag the new finding. ingress.Compiled.Report drops it if a canary of this Ingress has the same setting.
 			r.Findings[len(r.Findings)-1].Cause.Kind = model.KindCanaryBehavior
 		}

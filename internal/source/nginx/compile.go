@@ -111,7 +111,7 @@ func (c *compiler) reportSkippedDirectives() {
 		})
 	}
 	if len(c.unneededDirectives) > 0 {
-		c.reader.reportProblemSharedWithNginx(c.snippetName, "these directives are not needed: %s", formatNames(c.unneededDirectives))
+		c.reader.reportHint(c.snippetName, "these directives are not needed: %s", formatNames(c.unneededDirectives))
 	}
 }
 

@@ -23,7 +23,7 @@ func (g *GlobalConfig) readConnections(keys *reader) {
 		timeout, err := time.ParseDuration(value)
 		timeouts.ProxyHeader = max(timeout, 0)
 		if err != nil {
-			keys.reportProblemSharedWithNginx(timeoutKey, `write a time such as "5s"`)
+			keys.reportHint(timeoutKey, `write a time such as "5s"`)
 		}
 	}
 

@@ -200,8 +200,8 @@ func (r *reader) displayValue(name string) string {
 	return value
 }
 
-// reportProblemSharedWithNginx is like reportProblem, but marks the finding as shared: ingress-nginx treats the value the same way.
-func (r *reader) reportProblemSharedWithNginx(name, format string, args ...any) {
+// reportHint is like reportProblem, but marks the finding as shared: ingress-nginx treats the value the same way.
+func (r *reader) reportHint(name, format string, args ...any) {
 	r.reportProblem(name, format, args...)
 	r.Findings[len(r.Findings)-1].Shared = true
 }
@@ -228,7 +228,7 @@ func (r *reader) getBoolOr(name string, fallback bool) bool {
 		return enabled
 	}
 
-	r.reportProblemSharedWithNginx(name, `write "true" or "false"`)
+	r.reportHint(name, `write "true" or "false"`)
 	if enabled, err := strconv.ParseBool(r.classDefault(name)); err == nil {
 		return enabled
 	}
@@ -248,7 +248,7 @@ func (r *reader) getInt(name string, maxValue, fallback int) int {
 	// ingress-nginx also replaces a value that is not a number, so that case is only a hint.
 	switch {
 	case err != nil:
-		r.reportProblemSharedWithNginx(name, advice, maxValue)
+		r.reportHint(name, advice, maxValue)
 	case n < 0 || n > maxValue:
 		r.reportProblem(name, advice, maxValue)
 	default:
@@ -275,7 +275,7 @@ func (r *reader) getEnum(name string, options ...string) string {
 		}
 	}
 
-	r.reportProblemSharedWithNginx(name, "write one of %s", strings.Join(options, ", "))
+	r.reportHint(name, "write one of %s", strings.Join(options, ", "))
 	classDefault := strings.TrimSpace(r.classDefault(name))
 	if slices.Contains(options, classDefault) {
 		return classDefault
@@ -290,7 +290,7 @@ func (r *reader) getSize(name string, fallback int64) int64 {
 		return size
 	}
 
-	r.reportProblemSharedWithNginx(name, `write a size like "8m", or "0" for no limit`)
+	r.reportHint(name, `write a size like "8m", or "0" for no limit`)
 	classDefault := r.classDefault(name)
 	if size, ok := parseSize(classDefault); ok && classDefault != "" {
 		return size

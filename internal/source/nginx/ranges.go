@@ -21,7 +21,7 @@ func (r *reader) chooseAnnotationName(name, oldName string) string {
 	}
 
 	if value != oldValue {
-		r.reportProblemSharedWithNginx(oldName, "it has no effect beside %s", name)
+		r.reportHint(oldName, "it has no effect beside %s", name)
 	}
 	return name
 }

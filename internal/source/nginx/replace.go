@@ -29,7 +29,7 @@ func (r *reader) readResponseRewrites() {
 		}
 		options.Location = r.buildReplacement("proxy-redirect-from", scheme+"://upstream_balancer/ /")
 		if from != "default" {
-			r.reportProblemSharedWithNginx("proxy-redirect-from", "it has no effect without proxy-redirect-to")
+			r.reportHint("proxy-redirect-from", "it has no effect without proxy-redirect-to")
 		}
 	default:
 		options.Location = r.buildReplacement("proxy-redirect-from", from+" "+to)
@@ -47,7 +47,7 @@ func (r *reader) getValidatedReplacement(name string) string {
 		return value
 	}
 
-	r.reportProblemSharedWithNginx(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
+	r.reportHint(name, "as in ingress-nginx, variables, expressions and quotes have no effect here without its flag "+
 		"--enable-annotation-validation=false")
 	return strings.TrimSpace(r.takenOverClass.annotationDefaults[name])
 }

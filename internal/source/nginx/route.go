@@ -208,7 +208,7 @@ func (r *reader) readUpstreamHashBy() model.Template {
 		if err == nil || moduleVariablePattern.MatchString(bareName) || strings.Contains(snippets, bareName) {
 			return variable
 		}
-		r.reportProblemSharedWithNginx(name, "there is no variable %s, so it is the same for all requests", variable)
+		r.reportHint(name, "there is no variable %s, so it is the same for all requests", variable)
 		return "-"
 	})
 
@@ -227,7 +227,7 @@ func (r *reader) readHeaderOptions() {
 
 	if prefix := r.getTemplate("x-forwarded-prefix"); len(prefix) > 0 {
 		if r.takenOverClass != nil && r.getString("rewrite-target") == "" {
-			r.reportProblemSharedWithNginx("x-forwarded-prefix", "it has no effect without rewrite-target")
+			r.reportHint("x-forwarded-prefix", "it has no effect without rewrite-target")
 		} else {
 			r.Policy.RequestHeaders = append(r.Policy.RequestHeaders, model.Header{Name: "X-Forwarded-Prefix", Value: prefix})
 		}
@@ -272,7 +272,7 @@ func (r *reader) readMirror() {
 	server, serverHost, path := match[1], match[2], match[3]
 
 	if strings.ContainsAny(host, " \t\r\n") {
-		r.reportProblemSharedWithNginx("mirror-host", "write a host name")
+		r.reportHint("mirror-host", "write a host name")
 		host = ""
 	}
 
@@ -320,7 +320,7 @@ func (r *reader) readCustomErrors() {
 	case r.takenOverClass != nil:
 		r.Policy.CustomErrors = statuses
 		if len(statuses) > 0 && r.takenOverClass.Flags.DefaultBackend.Name == "" {
-			r.reportProblemSharedWithNginx("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
+			r.reportHint("custom-http-errors", "these errors become error 404, because there is no default backend; name a "+
 				"Service in default-backend, or with --take-over-flag=--default-backend-service=NAMESPACE/NAME")
 		}
 	case len(statuses) > 0:

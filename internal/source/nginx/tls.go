@@ -27,7 +27,7 @@ func (r *reader) readTLSPolicy() {
 		Suites:     r.getCipherSuites("ssl-ciphers", model.ClientCipherSuites),
 	}
 	if r.getString("ssl-prefer-server-ciphers") != "" {
-		r.reportProblemSharedWithNginx("ssl-prefer-server-ciphers", "minato chooses among the allowed ciphers by their speed on both sides")
+		r.reportHint("ssl-prefer-server-ciphers", "minato chooses among the allowed ciphers by their speed on both sides")
 	}
 
 	if policy.ClientAuth != nil || policy.BackendTLS != nil || policy.Suites != 0 {
@@ -75,7 +75,7 @@ func (r *reader) readClientAuth() *model.ClientAuth {
 		auth.Mode = mode
 	case "":
 	default: // even "Off" ends up here, because only the exact spelling may let more clients in
-		r.reportProblemSharedWithNginx("auth-tls-verify-client", "clients need a certificate; write one of on, off, optional, optional_no_ca")
+		r.reportHint("auth-tls-verify-client", "clients need a certificate; write one of on, off, optional, optional_no_ca")
 	}
 
 	auth.ErrorPage = r.readClientAuthErrorPage()
@@ -109,7 +109,7 @@ func (r *reader) checkClientAuthWithoutSecret() {
 		}
 
 		if r.takenOverClass != nil || IsOff(value) {
-			r.reportProblemSharedWithNginx(name, "it has no effect without auth-tls-secret")
+			r.reportHint(name, "it has no effect without auth-tls-secret")
 		} else {
 			r.failHostsClosed(name, "it needs auth-tls-secret")
 		}
@@ -159,12 +159,12 @@ func (r *reader) readBackendTLS() *model.BackendTLS {
 	if r.getString("proxy-ssl-secret") == "" {
 		for _, name := range []string{"proxy-ssl-ciphers", "proxy-ssl-protocols"} {
 			if r.getString(name) != "" {
-				r.reportProblemSharedWithNginx(name, "it has no effect without proxy-ssl-secret")
+				r.reportHint(name, "it has no effect without proxy-ssl-secret")
 			}
 		}
 		// Verification needs the CAs from the Secret. A taken-over class goes on without it, as ingress-nginx does.
 		if backend.Verify && r.takenOverClass != nil {
-			r.reportProblemSharedWithNginx("proxy-ssl-verify", "it has no effect without proxy-ssl-secret, so backends are not verified")
+			r.reportHint("proxy-ssl-verify", "it has no effect without proxy-ssl-secret, so backends are not verified")
 		} else if backend.Verify {
 			r.failClosed("proxy-ssl-verify", "it needs proxy-ssl-secret")
 		}
@@ -174,16 +174,16 @@ func (r *reader) readBackendTLS() *model.BackendTLS {
 	// ingress-nginx accepts "on" only in lower case.
 	if backend.Verify && r.takenOverClass != nil && r.getString("proxy-ssl-verify") != "on" {
 		backend.Verify = false
-		r.reportProblemSharedWithNginx("proxy-ssl-verify", `backends are not verified; write "on"`)
+		r.reportHint("proxy-ssl-verify", `backends are not verified; write "on"`)
 	}
 	if r.takenOverClass != nil && r.Policy.Upstream.Protocol == model.GRPCS {
-		r.reportProblemSharedWithNginx("proxy-ssl-secret", "it has no effect on backends with the protocol GRPCS")
+		r.reportHint("proxy-ssl-secret", "it has no effect on backends with the protocol GRPCS")
 	}
 
 	backend.Suites = r.getCipherSuites("proxy-ssl-ciphers", model.BackendCipherSuites)
 	versions, ok := r.getTLSVersions("proxy-ssl-protocols")
 	if !ok {
-		r.reportProblemSharedWithNginx("proxy-ssl-protocols", "write TLSv1.2, TLSv1.3, or both with a space between them")
+		r.reportHint("proxy-ssl-protocols", "write TLSv1.2, TLSv1.3, or both with a space between them")
 	}
 	backend.Versions = versions
 

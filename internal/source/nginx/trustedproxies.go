@@ -109,7 +109,7 @@ func (r *reader) readHSTS() string {
 		r.reportProblem("hsts-max-age", "write a number of seconds")
 		maxAge = oneYear
 	case err != nil: // Helm renders an unquoted number as 3.14496e+07
-		r.reportProblemSharedWithNginx("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
+		r.reportHint("hsts-max-age", "it is sent as it is, and browsers ignore the header; write a whole number in quotes")
 	}
 
 	value := "max-age=" + maxAge
@@ -132,7 +132,7 @@ func (r *reader) readHSTS() string {
 func (g *GlobalConfig) loadHeaders(keys *reader, key string) (headers []model.Header, refused bool) {
 	configMap, err := model.ParseObjectName(keys.getString(key))
 	if err != nil {
-		keys.reportProblemSharedWithNginx(key, "write the namespace and the name of a ConfigMap, as in default/headers")
+		keys.reportHint(key, "write the namespace and the name of a ConfigMap, as in default/headers")
 	}
 
 	data, refused := g.loadConfigMap("key "+key, configMap)
