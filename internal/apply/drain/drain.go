@@ -25,14 +25,15 @@ type Timers struct {
 	keepDeadNodeConns bool
 	snapshot          *model.Snapshot // from the last Update
 	suspectNodes      suspectNodes
-	// services holds only the Services that have a drain timeout, or a backend that is down or stalled.
+	// services holds only the Services with a drain timeout, or with a backend that a node failure may affect.
 	services map[model.ServiceName]*serviceState
 	// routeServices holds the Services that forward to other Services, for a TCPRoute or UDPRoute.
 	routeServices map[model.ServiceName]bool
-	nextClose     model.ScheduledClose // may be too early, but is never later than the first pending close
+	nextClose     model.ScheduledClose // the next timer to expire, or an earlier one that was since stopped
 }
 
-// NewTimers returns Timers that track no Services yet. keepDeadNodeConns disables both rules for dead nodes.
+// NewTimers returns Timers that track no Services yet. With keepDeadNodeConns, a node failure never closes connections;
+// only drain timeouts do.
 func NewTimers(keepDeadNodeConns bool) *Timers {
 	return &Timers{
 		keepDeadNodeConns: keepDeadNodeConns,
@@ -72,7 +73,6 @@ func (t *Timers) updateService(change model.ServiceChange, node *model.Node, now
 		t.routeServices[change.Name] = true
 	}
 
-	// Start tracking the backends when the Service is first seen with a drain timeout.
 	state := cmp.Or(t.services[change.Name], new(serviceState))
 	if state.drainTimeout == nil && svc.DrainTimeout != nil {
 		atStartup := t.snapshot.Revision == 0 // the previous snapshot is still the empty one
@@ -87,14 +87,14 @@ func (t *Timers) updateService(change model.ServiceChange, node *model.Node, now
 	t.scheduleService(change.Name, state)
 }
 
-// scheduleService drops the Service's obsolete timers, and updates nextClose if one of the remaining timers
-// expires earlier. It stops tracking a Service that has no drain timeout and no timers.
+// scheduleService deletes the Service's finished timers, and includes the remaining ones in t.nextClose. It forgets a
+// Service that has neither timers nor a drain timeout.
 func (t *Timers) scheduleService(name model.ServiceName, state *serviceState) {
-	// Forget the draining backends whose connections a sweep has already closed.
+	// Forget the draining backends whose connections are already closed.
 	maps.DeleteFunc(state.drainingBackends, func(_ model.BackendKey, timer backendTimer) bool {
 		return state.closeTimeForDraining(timer).IsDue(state.sweptAt)
 	})
-	// Forget a removed backend once its node is no longer suspected of failure, or a sweep has closed its connections.
+	// Forget a backend that has left the Service, once its node has recovered or its connections are closed.
 	maps.DeleteFunc(state.downBackends, func(_ model.BackendKey, timer backendTimer) bool {
 		_, isSuspect := t.suspectNodes[timer.node]
 		return timer.removed && (!isSuspect || t.closeTimeForDeadNode(timer).IsDue(state.sweptAt))
@@ -117,8 +117,8 @@ func (t *Timers) scheduleAll() {
 	}
 }
 
-// closeTimeForDeadNode returns when to close the connections to a backend that is down. It returns the zero value unless
-// the backend's node is confirmed dead, or will be if nothing changes.
+// closeTimeForDeadNode returns when to close the TCP connections to a backend that is not serving. It returns the zero
+// value unless both heartbeats and the Kubernetes API report the backend's node as failed.
 func (t *Timers) closeTimeForDeadNode(timer backendTimer) model.ScheduledClose {
 	confirmedAt, ok := t.suspectNodes[timer.node].confirmedDeadAt()
 	if !ok {
@@ -127,8 +127,8 @@ func (t *Timers) closeTimeForDeadNode(timer backendTimer) model.ScheduledClose {
 	return model.ScheduledClose{Reason: model.CloseDeadNode, At: laterOf(confirmedAt, timer.since), Pod: timer.pod}
 }
 
-// closeTimeForStalled returns when to close the flows to a stalled backend. It returns the zero value unless the backend's
-// node misses heartbeats.
+// closeTimeForStalled returns when to close the UDP and SCTP flows to a backend whose node misses heartbeats. It
+// returns the zero value if the heartbeats arrive.
 func (t *Timers) closeTimeForStalled(state *serviceState, timer backendTimer) model.ScheduledClose {
 	deadSince := t.suspectNodes[timer.node].heartbeatLostAt
 	if deadSince.IsZero() {
@@ -136,13 +136,14 @@ func (t *Timers) closeTimeForStalled(state *serviceState, timer backendTimer) mo
 	}
 
 	at := laterOf(deadSince.Add(state.stallGracePeriod), timer.since)
-	if state.stallGracePeriod < model.StallGracePeriod { // the drain timeout has shortened the grace period
+	if state.stallGracePeriod < model.StallGracePeriod { // a shorter drain timeout applies instead
 		at = laterOf(at, state.timeoutChangedAt)
 	}
 	return model.ScheduledClose{Reason: model.CloseDeadNode, At: at, Pod: timer.pod}
 }
 
-// earliestPendingClose returns the Service's earliest scheduled close that no sweep has handled yet.
+// earliestPendingClose returns the next time at which connections of the Service must be closed. It ignores the times
+// that MarkSwept has marked as done.
 func (t *Timers) earliestPendingClose(state *serviceState) model.ScheduledClose {
 	var earliest model.ScheduledClose
 	consider := func(scheduled model.ScheduledClose) {
@@ -151,12 +152,13 @@ func (t *Timers) earliestPendingClose(state *serviceState) model.ScheduledClose 
 		}
 	}
 
-	// With a drain timeout, connections to backends that are neither active nor draining expire too.
+	// The drain timeout also applies to backends that were removed before this process began to track the Service.
 	if state.drainTimeout != nil {
 		consider(state.closeTimeForUnknownBackends())
 	}
 	if len(state.newFrontends) > 0 {
-		// The Service has new addresses. Sweep at once, only to find the connections that a deleted Service left there.
+		// A deleted Service may have left connections at this Service's new ClusterIP. Make the Service due at once, so that
+		// the caller lists its connections and finds those with PredatesService.
 		consider(model.ScheduledClose{Reason: model.CloseDrainTimeout, At: state.trackingSince})
 	}
 
@@ -172,14 +174,13 @@ func (t *Timers) earliestPendingClose(state *serviceState) model.ScheduledClose 
 	return earliest
 }
 
-// NextDeadline returns the time after which DueServices may return Services. It is zero if no timer is running.
+// NextDeadline returns when the caller should next call DueServices. It is zero if no timer is running.
 func (t *Timers) NextDeadline() time.Time { return t.nextClose.At }
 
-// DueServices returns the Services that may have connections to close. It skips the Services for which held returns
-// true. Those are not programmed yet, so their clients would reconnect to the same backends.
+// DueServices returns the Services that may have connections to close. It skips a Service if held reports that its
+// programming has failed, because its clients would reconnect to the same backends.
 //
-// admit is called with the namespace of each Service whose own timer has expired, and can postpone the Service by
-// returning false.
+// admit gets the namespace of each Service with an expired timer. If it returns false, that Service is skipped too.
 func (t *Timers) DueServices(
 	now time.Time, held func(model.ServiceName) bool, admit func(namespace string) bool,
 ) map[model.ServiceName]*model.Service {
@@ -191,8 +192,8 @@ func (t *Timers) DueServices(
 		}
 	}
 
-	// The Service of a TCPRoute or UDPRoute forwards to other Services (its shares). It is due whenever one of those is,
-	// without a call to admit.
+	// The Service of a TCPRoute or UDPRoute forwards to other Services. If one of those has connections to close, the
+	// route's Service may have some too.
 	isShareDue := func(share model.ServiceShare) bool { return due[share.Service] != nil }
 	for name := range t.routeServices {
 		svc := t.snapshot.Service(name)
@@ -215,8 +216,8 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 
 		state.sweptAt = laterOf(state.sweptAt, cutoff)
 		if state.trackingSince.Before(cutoff) {
-			// This sweep has found the connections that are older than the Service. Later sweeps cannot recognize them, because
-			// an unknown backend may then be one that was drained and forgotten.
+			// The caller has now seen all connections that a deleted Service left at the new frontends. From here on, a
+			// connection to an unknown backend may be this Service's own, because drained backends are forgotten.
 			state.newFrontends = nil
 		}
 	}
@@ -227,8 +228,8 @@ func (t *Timers) MarkSwept(services map[model.ServiceName]*model.Service, cutoff
 func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 	scheduled := t.closeTimeForKnownBackend(conn.Service, conn.BackendKey)
 
-	// A backend that is neither active nor draining is no longer part of the Service. Its connections get the drain
-	// timeout too, unless they may belong to a deleted Service with the same address.
+	// The drain timeout also applies to a backend that the Service no longer lists, but only if the connection is this
+	// Service's own. It could also belong to a deleted Service that had the same address.
 	state := t.services[conn.Service]
 	if state.isUnknownBackend(conn.BackendKey) && !conn.Inherited {
 		viaHTTPProxy := conn.Via == model.Frontend{}
@@ -245,8 +246,8 @@ func (t *Timers) ScheduledClose(conn model.Connection) model.ScheduledClose {
 }
 
 // PredatesService reports whether a connection is certainly older than the Service that now has its ClusterIP. That is
-// the case if Timers has seen the Service get the address and has seen all its backends since, but the connection leads
-// to none of them. This proof needs no clock, but it works only until the Service's first sweep.
+// so if the ClusterIP is new to the Service, and the connection leads to a backend that the Service never had. It
+// always returns false after MarkSwept has covered the Service, because old backends are then forgotten.
 func (t *Timers) PredatesService(conn model.Connection) bool {
 	state := t.services[conn.Service]
 	if !state.isUnknownBackend(conn.BackendKey) || t.routeServices[conn.Service] {
@@ -255,8 +256,8 @@ func (t *Timers) PredatesService(conn model.Connection) bool {
 	return slices.Contains(state.newFrontends, conn.Via)
 }
 
-// closeTimeForKnownBackend returns the earliest scheduled close for a backend that is down, draining or stalled. It returns
-// the zero value for any other backend.
+// closeTimeForKnownBackend returns when the first of a backend's timers expires, or the zero value if the backend has
+// no timer.
 func (t *Timers) closeTimeForKnownBackend(service model.ServiceName, key model.BackendKey) model.ScheduledClose {
 	state := t.services[service]
 	if state == nil {
@@ -270,11 +271,11 @@ func (t *Timers) closeTimeForKnownBackend(service model.ServiceName, key model.B
 	return scheduled.Earlier(t.closeTimeForStalled(state, state.stalledBackends[key]))
 }
 
-// closeTimeForRoute returns the scheduled close for a connection of a TCPRoute or UDPRoute, based on the Services that
-// the route refers to. Conntrack does not record which of them the connection went through, so it stays open as long as
-// any of them keeps the backend.
+// closeTimeForRoute returns when to close a connection of a TCPRoute or UDPRoute. Several of the route's Services may
+// have the connection's backend, and conntrack does not record which Service was chosen. The connection therefore stays
+// open until all of those Services would close it.
 func (t *Timers) closeTimeForRoute(conn model.Connection) model.ScheduledClose {
-	// Find the latest close among the route's Services, and collect those that schedule none.
+	// Find the latest close time among the route's Services.
 	var latest model.ScheduledClose
 	var sharesWithoutClose []model.ServiceShare
 	for _, share := range t.snapshot.Service(conn.Service).Shares[conn.Via.PortName] {
@@ -291,10 +292,10 @@ func (t *Timers) closeTimeForRoute(conn model.Connection) model.ScheduledClose {
 		}
 	}
 	if latest.Reason == "" {
-		return latest // no Service schedules a close
+		return latest
 	}
 
-	// A Service without a scheduled close keeps the connection open, but only if it has this backend.
+	// Keep the connection open if another of the route's Services has this backend and no timer for it.
 	for _, share := range sharesWithoutClose {
 		for backend := range share.Target.Backends(share.PortName, conn.Protocol) {
 			if backend.Addr == conn.Backend {

@@ -19,13 +19,13 @@ const (
 
 // failureSigns records when each sign of a node's failure first appeared. A zero time means that the sign is absent.
 type failureSigns struct {
-	heartbeatLostAt   time.Time // the node misses heartbeats
+	heartbeatLostAt   time.Time // the node's heartbeats stopped arriving
 	readyUnknownSince time.Time // the Node has the condition Ready=Unknown
 	deletedAt         time.Time // the Node was deleted while it had Ready=Unknown and sent no heartbeats
 }
 
-// confirmedDeadAt returns when the node is confirmed dead if nothing changes. That takes two independent signs, so ok
-// is false unless the heartbeats and the Kubernetes API agree.
+// confirmedDeadAt returns the time from which the node counts as dead. ok is true only if its heartbeats have stopped
+// and the Kubernetes API also reports it as failed.
 func (f failureSigns) confirmedDeadAt() (at time.Time, ok bool) {
 	if !f.deletedAt.IsZero() {
 		return f.deletedAt, true
@@ -46,8 +46,8 @@ func laterOf(a, b time.Time) time.Time {
 // suspectNodes holds the nodes that show at least one sign of failure, by name.
 type suspectNodes map[string]failureSigns
 
-// update adds, changes and removes suspects for the step from snapshot old to next. It reports whether the failure
-// signs of any node have changed.
+// update recomputes which nodes show signs of failure in snapshot next. It reports whether any node's signs have
+// changed since snapshot old.
 func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.NodeChange, now time.Time) (changed bool) {
 	if len(nodeChanges) == 0 && slices.Equal(old.DeadNodes(), next.DeadNodes()) {
 		return false
@@ -66,7 +66,7 @@ func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.Node
 		}
 	}
 
-	// Only three groups of nodes can have signs: existing suspects, changed Nodes, and nodes that miss heartbeats.
+	// Check every node whose signs may have changed.
 	for name := range s {
 		updateNode(name)
 	}
@@ -79,7 +79,7 @@ func (s suspectNodes) update(old, next *model.Snapshot, nodeChanges []model.Node
 	return changed
 }
 
-// updated returns the failure signs of the named node after the change from snapshot old to next.
+// updated returns the named node's failure signs in snapshot next. f must be its signs in snapshot old.
 func (f failureSigns) updated(name string, old, next *model.Snapshot, now time.Time) failureSigns {
 	if next.Node != nil && next.Node.Name == name {
 		return failureSigns{} // a node never suspects itself
@@ -100,8 +100,8 @@ func (f failureSigns) updated(name string, old, next *model.Snapshot, now time.T
 	return f
 }
 
-// trueSince returns since when a condition has been true, given the previous result. It returns the zero time if
-// the condition is false now.
+// trueSince returns the time at which a condition became true, or the zero time if it is false. previous is the result
+// of the last call for the same condition.
 func trueSince(previous, now time.Time, isTrue bool) time.Time {
 	switch {
 	case !isTrue:

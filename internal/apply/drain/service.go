@@ -9,28 +9,28 @@ import (
 
 // serviceState holds the timers for the backends of one Service.
 type serviceState struct {
-	drainTimeout  *time.Duration // the drain timeout; nil without the annotation
-	trackingSince time.Time      // when startDrainTracking ran; the drain timeout of unknown backends starts here
-	// ownFrontends and newFrontends decide who owns a connection to an unknown backend, which is one that is neither
-	// active nor draining. At ownFrontends, such a connection belongs to this Service.
+	drainTimeout  *time.Duration // nil without model.DrainAnnotation
+	trackingSince time.Time      // when the Service was first seen with a drain timeout
+	// ownFrontends lists the frontends whose connections are all assumed to belong to this Service, even those that lead
+	// to a backend which the Service does not list.
 	ownFrontends []model.Frontend
-	// newFrontends lists the TCP frontends that the Service has just gained. A connection to an unknown backend there
-	// belongs to a deleted Service that had the address before. The first sweep clears the list.
+	// newFrontends lists the TCP ClusterIP frontends that the Service has just gained. They may still have connections of
+	// a deleted Service with the same address. MarkSwept clears the list.
 	newFrontends     []model.Frontend
 	timeoutChangedAt time.Time
-	activeBackends   map[model.BackendKey]*model.Backend // backends that get new connections
-	drainingBackends map[model.BackendKey]backendTimer   // backends that no longer get new connections
-	downBackends     map[model.BackendKey]backendTimer   // TCP: not serving, or removed while the node was suspect
-	stalledBackends  map[model.BackendKey]backendTimer   // UDP and SCTP: avoided because the node misses heartbeats
+	activeBackends   map[model.BackendKey]*model.Backend // get new connections
+	drainingBackends map[model.BackendKey]backendTimer   // no longer get new connections
+	downBackends     map[model.BackendKey]backendTimer   // TCP: not serving, or removed from a failing node
+	stalledBackends  map[model.BackendKey]backendTimer   // UDP and SCTP: on a node that misses heartbeats
 	stallGracePeriod time.Duration
 	sweptAt          time.Time // connections that were due before this time have been closed
 }
 
-// startDrainTracking runs when a Service is first seen with a drain timeout. It starts the timer for unknown backends, which
-// were removed before the annotation was added or before this process started.
+// startDrainTracking runs when a Service is first seen with a drain timeout. Backends that were removed earlier may
+// still have connections, and their drain timeout starts now.
 //
-// It also decides at which frontends the connections to unknown backends belong to this Service. Conntrack does not
-// record that, and an address may still have connections from its previous Service.
+// Such a connection could also belong to a deleted Service with the same address, and conntrack does not record which.
+// startDrainTracking therefore fills ownFrontends and newFrontends, which decide that for each frontend.
 func (s *serviceState) startDrainTracking(change model.ServiceChange, atStartup bool, now time.Time) {
 	s.trackingSince = now
 	s.drainingBackends = map[model.BackendKey]backendTimer{}
@@ -45,22 +45,23 @@ func (s *serviceState) startDrainTracking(change model.ServiceChange, atStartup 
 		existed := change.Old != nil && slices.Contains(change.Old.Frontends, frontend)
 		switch {
 		case atStartup:
-			// Claim every frontend, because there is no other way to finish a drain that was in progress before the restart.
+			// After a restart, assume that all connections are this Service's. Otherwise a drain that the previous process
+			// started would never finish.
 			s.ownFrontends = append(s.ownFrontends, frontend)
 		case frontend.Kind.IsExternal():
-			// At an external address, the owner of such connections cannot be determined.
+			// There is no telling which Service owns an old connection to an external address, so use neither list.
 		case existed:
 			s.ownFrontends = append(s.ownFrontends, frontend)
 		case frontend.Protocol == model.TCP:
-			// The Service has only just got this address, so such connections are older than the Service.
+			// The ClusterIP or port is new to this Service, so existing connections to it belong to an earlier Service.
 			s.newFrontends = append(s.newFrontends, frontend)
 		}
 	}
 }
 
-// updateDrainingBackends starts the drain timer of each backend that has become inactive, and stops it for each active backend.
+// updateDrainingBackends starts the drain timer of each backend that has become inactive, and stops it for each active
+// backend.
 func (s *serviceState) updateDrainingBackends(svc *model.Service, node *model.Node, now time.Time) {
-	// Without the annotation, nothing is drained.
 	if svc.DrainTimeout == nil {
 		s.drainTimeout = nil
 		s.activeBackends = nil
@@ -87,11 +88,11 @@ func (s *serviceState) updateDrainingBackends(svc *model.Service, node *model.No
 	s.activeBackends = active
 }
 
-// updateDownBackends updates s.down, the TCP backends that are not serving. Removed backends stay in s.down too, because a
-// database operator may move its label to another pod before the node is confirmed dead.
+// updateDownBackends tracks the TCP backends that are not serving. It remembers them even after they leave the Service.
+// In a database failover, for example, the old primary may lose its label before its node is confirmed dead.
 func (s *serviceState) updateDownBackends(change model.ServiceChange, suspects suspectNodes, now time.Time) {
-	// First mark as removed every old backend that was down or on a suspect node. The loops below correct this for the
-	// backends that still exist.
+	// Assume that every old backend that is not serving, or whose node may have failed, has left the Service. The two
+	// loops below undo this for the backends that are still listed.
 	if change.Old != nil && (len(suspects) > 0 || len(s.downBackends) > 0) {
 		for backend := range change.Old.AllBackends() {
 			_, isSuspect := suspects[backend.NodeName]
@@ -115,8 +116,8 @@ func (s *serviceState) updateDownBackends(change model.ServiceChange, suspects s
 	}
 }
 
-// markDown stores timer for a TCP backend whose node is known. If the backend was already down on the same node, the
-// timer keeps its original start time.
+// markDown records that a backend is not serving. It ignores backends that are not TCP or have no node name. A backend
+// that is already recorded on the same node keeps its start time.
 func (s *serviceState) markDown(backend *model.Backend, timer backendTimer) {
 	if backend.Protocol != model.TCP || backend.NodeName == "" {
 		return
@@ -133,8 +134,8 @@ func (s *serviceState) markDown(backend *model.Backend, timer backendTimer) {
 	s.downBackends[backend.Key()] = timer
 }
 
-// updateStalledBackends tracks the UDP and SCTP backends that new flows avoid because their node misses heartbeats. The clients
-// of existing flows would never notice the failure by themselves.
+// updateStalledBackends tracks the UDP and SCTP backends that new flows avoid because their node misses heartbeats. The
+// clients of existing flows would never notice the failure by themselves.
 func (s *serviceState) updateStalledBackends(svc *model.Service, node *model.Node, now time.Time) {
 	previouslyStalled := s.stalledBackends
 	s.stalledBackends = nil
@@ -158,20 +159,21 @@ func (s *serviceState) updateStalledBackends(svc *model.Service, node *model.Nod
 	}
 }
 
-// closeTimeForDraining returns when the connections to a draining backend reach the drain timeout. That is never before
-// the timeout was last changed.
+// closeTimeForDraining returns when the connections to a draining backend reach the drain timeout. If a change of the
+// annotation puts that time in the past, it returns the time of the change.
 func (s *serviceState) closeTimeForDraining(timer backendTimer) model.ScheduledClose {
 	at := laterOf(timer.since.Add(*s.drainTimeout), s.timeoutChangedAt)
 	return model.ScheduledClose{Reason: model.CloseDrainTimeout, At: at, Pod: timer.pod}
 }
 
-// closeTimeForUnknownBackends returns when the connections to unknown backends reach the drain timeout.
+// closeTimeForUnknownBackends returns when to close the connections to backends that have no timer of their own, such
+// as those removed before this process started.
 func (s *serviceState) closeTimeForUnknownBackends() model.ScheduledClose {
 	return s.closeTimeForDraining(backendTimer{since: s.trackingSince})
 }
 
-// isUnknownBackend reports whether the Service has a drain timeout, and the backend is neither active nor draining. s
-// may be nil.
+// isUnknownBackend reports whether a backend is in neither activeBackends nor drainingBackends. It returns false if s
+// is nil or has no drain timeout.
 func (s *serviceState) isUnknownBackend(key model.BackendKey) bool {
 	if s == nil || s.drainTimeout == nil {
 		return false
@@ -180,13 +182,13 @@ func (s *serviceState) isUnknownBackend(key model.BackendKey) bool {
 	return s.activeBackends[key] == nil && !isDraining
 }
 
-// backendTimer records since when a backend has been draining, down or stalled.
+// backendTimer records when a backend stopped getting new connections.
 type backendTimer struct {
 	since     time.Time
 	pod, node string
 	removed   bool // the backend is no longer in the Service's EndpointSlices
 }
 
-// isDown reports whether a backend is not serving. It also checks Ready, because slices that mirror Endpoints set only
-// that condition.
+// isDown reports whether a backend is not serving. Serving alone is not reliable, because EndpointSlices that mirror an
+// Endpoints object set only the Ready condition.
 func isDown(b *model.Backend) bool { return !b.Serving || (!b.Ready && !b.Terminating) }
