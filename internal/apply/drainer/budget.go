@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// Listing conntrack is expensive, so it may use only a fraction of one CPU. With a cost factor of 25, one second of CPU
-// time is a debt that takes 25 seconds to pay off. A burst is the debt up to which listings need not wait.
-// docs/guides/draining.md states these numbers.
+// Listing conntrack is expensive, so its CPU time is rate limited. The cost factors set the rate: with a factor of 25,
+// it takes 25 seconds to pay off one second of CPU time. The bursts say how much CPU time may be owed before listings
+// must wait. docs/guides/draining.md states these numbers.
 const (
 	namespaceCostFactor = 25 // one namespace may use 4% of a CPU
 	namespaceCPUBurst   = time.Second
@@ -15,8 +15,8 @@ const (
 	totalCPUBurst       = 4 * time.Second
 )
 
-// cpuBudget limits the CPU time that conntrack listings use, per namespace and in total. It stores each debt as the
-// time at which the debt will be paid off.
+// cpuBudget limits the CPU time for listing conntrack, per namespace and in total. CPU time that was used becomes a
+// debt, which shrinks at a constant rate. Each field stores when a debt will reach zero.
 type cpuBudget struct {
 	totalDebtPaidAt     time.Time
 	namespaceDebtPaidAt map[string]time.Time // only the namespaces that have a debt
@@ -33,9 +33,9 @@ func addDebt(paidAt, now time.Time, cost, costFactor time.Duration) time.Time {
 	return now.Add(debt * costFactor)
 }
 
-// lane is one of two queues for conntrack listings: one for namespaces that have used little CPU time, and one for the
-// rest. Each lane runs one listing at a time. A failover thus never waits behind the listings for a flapping pod label,
-// which can take seconds while the CPUs are busy.
+// lane is one of two queues for conntrack listings, each of which runs one listing at a time. Namespaces that have
+// recently used much CPU time, for example because a pod label flaps, use laneHeavy. Their listings can take seconds on
+// a busy machine, and must not delay a failover in another namespace.
 type lane int
 
 const (
@@ -44,7 +44,7 @@ const (
 	laneCount
 )
 
-// laneOf returns laneLight for a namespace that has used less than half of its burst, and laneHeavy otherwise.
+// laneOf returns laneLight if a namespace owes less than half of namespaceCPUBurst, and laneHeavy otherwise.
 func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
 	if remainingDebt(b.namespaceDebtPaidAt[namespace], now, namespaceCostFactor) < namespaceCPUBurst/2 {
 		return laneLight
@@ -52,8 +52,8 @@ func (b *cpuBudget) laneOf(namespace string, now time.Time) lane {
 	return laneHeavy
 }
 
-// allowsListing reports whether a namespace may trigger a listing now. Half of the total burst is reserved for the
-// light lane, so that a failover does not wait even if labels flap in many other namespaces.
+// allowsListing reports whether a namespace has enough CPU budget left to list conntrack now. Namespaces in laneHeavy
+// may use only half of totalCPUBurst, so that they cannot delay a failover in a quiet namespace.
 func (b *cpuBudget) allowsListing(namespace string, now time.Time) bool {
 	totalDebt := remainingDebt(b.totalDebtPaidAt, now, totalCostFactor)
 	if b.laneOf(namespace, now) == laneLight {

@@ -26,14 +26,15 @@ type ConnTable interface {
 	// List calls yield for each connection through one of the Services.
 	List(services map[model.ServiceName]*model.Service, node *model.Node, yield func(model.Connection)) error
 
-	// CloseConnections closes conns, and passes them to done once the outcome is known. failure is nil if the clients have
-	// noticed the close. done may be called several times, from any goroutine, and after CloseConnections has returned. An
-	// error means that some connections are still open, so the caller must retry.
+	// CloseConnections closes conns. It returns an error if some are still open, and the caller must then retry.
+	//
+	// It reports each batch of closed connections to done, with a nil failure if the clients have noticed the close. done
+	// may be called from any goroutine, even after CloseConnections has returned.
 	CloseConnections(conns []model.Connection, done func(batch []model.Connection, failure error)) error
 }
 
-// InheritedConns stores the connections that are older than their Service. The record survives a restart of the
-// process.
+// InheritedConns stores the connections that a deleted Service left at a ClusterIP which a new Service now uses. The
+// record survives a restart of the process.
 type InheritedConns interface {
 	Add([]model.Connection) error
 	Has(model.Connection) bool
@@ -43,8 +44,8 @@ type InheritedConns interface {
 type Config struct {
 	Tables            []ConnTable
 	Inherited         InheritedConns // nil without conntrack
-	KeepDeadNodeConns bool           // see drain.NewTimers
-	Paused            func() bool    // reports whether updates are paused, so that the timers may be outdated
+	KeepDeadNodeConns bool           // do not close connections because of a node failure
+	Paused            func() bool    // while it returns true, no connections are closed
 	Log               *slog.Logger
 }
 
@@ -57,10 +58,10 @@ type Drainer struct {
 
 	mu                 sync.Mutex
 	timers             *drain.Timers
-	isUnprogrammed     func(model.ServiceName) bool // from the last call to Publish
-	roundPublished     chan struct{}                // closed when the current round reaches Publish; nil between rounds
+	isUnprogrammed     func(model.ServiceName) bool // the held argument of the last Publish
+	roundPublished     chan struct{}                // created by Withdraw, closed by Publish; otherwise nil
 	budget             cpuBudget
-	laneBusy           [laneCount]bool    // the lane is listing connections
+	laneBusy           [laneCount]bool    // true while a sweep in that lane lists connections
 	sweepingNamespaces map[string]bool    // the namespaces with an unfinished sweep
 	history            []ClosedConnection // oldest first
 }
@@ -81,7 +82,7 @@ func New(cfg Config) *Drainer {
 // Name returns the name of the component on the status board.
 func (d *Drainer) Name() string { return "drain" }
 
-// Withdraw implements apply.Publisher. It only records that a round has begun, so that sweeps wait for its Publish.
+// Withdraw implements apply.Publisher. It makes sweeps wait with closing connections until the following Publish.
 func (d *Drainer) Withdraw(context.Context, *model.Snapshot) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -94,7 +95,7 @@ func (d *Drainer) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	// Let the sweeps continue that have been waiting for this round since Withdraw.
+	// Wake the sweeps that are waiting in awaitRound.
 	close(d.roundPublished)
 	d.roundPublished = nil
 	d.isUnprogrammed = held

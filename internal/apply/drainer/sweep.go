@@ -21,17 +21,17 @@ const (
 	retryDelay = time.Second
 )
 
-// sweep is one pass over the connection tables, for all Services that are due and whose namespaces are within budget.
+// sweep is one pass over the connection tables. It finds and closes the connections whose timers have expired.
 type sweep struct {
 	lane       lane
 	cutoff     time.Time // connections that were due before this time are closed
 	services   map[model.ServiceName]*model.Service
-	namespaces map[string]bool // the namespaces that triggered the sweep
+	namespaces map[string]bool // the namespaces that are charged for the sweep's CPU time
 	node       *model.Node
 
 	dueByTable     [][]model.Connection // indexed like Config.Tables
-	inheritedConns []model.Connection   // connections that are older than their Service
-	listErr        error                // errors from listing the tables
+	inheritedConns []model.Connection   // left behind by a deleted Service with the same ClusterIP
+	listErr        error
 }
 
 // Run closes connections as they become due. It returns nil once ctx is canceled. Sweeps run in the background, so that
@@ -42,7 +42,7 @@ func (d *Drainer) Run(ctx context.Context) error {
 
 	for d.awaitDeadline(ctx) {
 		if err := wake.Sleep(ctx, batchDelay); err != nil {
-			break // ctx was canceled
+			break
 		}
 
 		// While updates are paused, the timers may be outdated, so close nothing.
@@ -51,7 +51,6 @@ func (d *Drainer) Run(ctx context.Context) error {
 			continue
 		}
 
-		// Start a sweep in each lane that is idle and has due Services.
 		for sweepLane := range laneCount {
 			if s := d.beginSweep(sweepLane); s != nil {
 				sweeps.Go(func() { d.runSweep(ctx, s) })
@@ -61,8 +60,8 @@ func (d *Drainer) Run(ctx context.Context) error {
 	return nil
 }
 
-// runSweep lists the connections, charges the CPU time to the budget, frees the lane, and then closes the due
-// connections.
+// runSweep lists the connections, and then closes those that are due. The lane's next sweep may start as soon as the
+// listing is done.
 func (d *Drainer) runSweep(ctx context.Context, s *sweep) {
 	cost := d.measureCPU(func() { d.listConnections(s) })
 
@@ -97,7 +96,8 @@ func (d *Drainer) awaitDeadline(ctx context.Context) bool {
 	}
 }
 
-// beginSweep chooses the Services for the next sweep of a lane. It returns nil if none are due, or if the lane is busy.
+// beginSweep chooses the Services whose connections the next sweep in lane l will check. It returns nil if there are
+// none, or if another sweep is still listing connections in that lane.
 func (d *Drainer) beginSweep(l lane) *sweep {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -114,8 +114,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 		node:       d.timers.Snapshot().Node,
 	}
 
-	// admit accepts a namespace that is not being swept already, belongs to this lane, and has CPU budget left. It records
-	// each accepted namespace in the sweep, which later charges it for the listing.
+	// admit decides whether a namespace's Services join this sweep or wait for a later one.
 	postponed := false
 	admit := func(namespace string) bool {
 		inThisLane := d.budget.laneOf(namespace, now) == l
@@ -130,7 +129,7 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 
 	if len(s.services) == 0 {
 		if !postponed {
-			// Nothing is due, so the deadline is stale. MarkSwept without Services only recomputes it.
+			// No timer has expired, so the deadline that woke Run was too early. MarkSwept recomputes it.
 			d.timers.MarkSwept(nil, s.cutoff)
 		}
 		return nil
@@ -141,7 +140,8 @@ func (d *Drainer) beginSweep(l lane) *sweep {
 	return s
 }
 
-// listConnections lists each table once, and stores the due and the inherited connections in s.
+// listConnections reads each connection table. It stores in s the connections to close, and those that a deleted
+// Service left behind.
 func (d *Drainer) listConnections(s *sweep) {
 	for _, table := range d.cfg.Tables {
 		var due []model.Connection
@@ -157,15 +157,16 @@ func (d *Drainer) listConnections(s *sweep) {
 	}
 }
 
-// predatesService reports whether conn is older than its Service. It returns false if there is nowhere to record that.
+// predatesService reports whether conn is older than the Service that now has its ClusterIP. It always returns false if
+// Config.Inherited is nil.
 func (d *Drainer) predatesService(conn model.Connection) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.cfg.Inherited != nil && d.timers.PredatesService(conn)
 }
 
-// finishSweep closes the due connections that a sweep has listed, and records the inherited ones. Afterwards, the
-// sweep's namespaces may trigger another sweep.
+// finishSweep closes the connections that listConnections found to be due. It then allows new sweeps for the same
+// namespaces.
 func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 	if !d.awaitRound(ctx) {
 		return
@@ -184,7 +185,7 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 	}
 	d.recordInherited(s)
 
-	// After an error, the Services stay due, so Run retries them. Wait first, while their namespaces are still blocked.
+	// Run will retry a failed sweep. Sleeping here delays that retry, because a namespace has only one sweep at a time.
 	if err != nil {
 		d.cfg.Log.Warn("cannot end the connections to backends that are gone; trying again", "error", err)
 		_ = wake.Sleep(ctx, retryDelay)
@@ -200,9 +201,9 @@ func (d *Drainer) finishSweep(ctx context.Context, s *sweep) {
 	}
 }
 
-// awaitRound waits until the apply round in progress, if any, has reached Publish. That round may have programmed a new
-// backend. Until Publish updates the timers, they would mistake that backend for a removed one. awaitRound returns
-// false if ctx is canceled.
+// awaitRound waits until the apply.Loop has called Publish, if the Loop is applying a snapshot right now. A new backend
+// may get connections before Publish adds it to the timers, and would be mistaken for a removed backend. awaitRound
+// returns false if ctx is canceled.
 func (d *Drainer) awaitRound(ctx context.Context) bool {
 	d.mu.Lock()
 	published := d.roundPublished
@@ -243,8 +244,8 @@ func (d *Drainer) closeDue(table ConnTable, listed []model.Connection, s *sweep)
 	})
 }
 
-// recordInherited saves the connections that are older than their Service, so that a restarted process leaves them
-// open.
+// recordInherited saves the connections that a deleted Service left at a reused ClusterIP. Without that record, a
+// restarted process would apply the new Service's drain timeout to them.
 func (d *Drainer) recordInherited(s *sweep) {
 	// The Services may have changed since the listing, so check each connection again.
 	inherited := slices.DeleteFunc(s.inheritedConns, func(conn model.Connection) bool {
