@@ -20,13 +20,13 @@ type BGPSession struct {
 	BFD    string `json:"bfd,omitempty"` // "up" or "down"; empty without a BFD profile
 	// Notification describes the last NOTIFICATION message from the peer. It is kept when the session comes up again.
 	Notification string `json:"lastNotification,omitempty"`
-	// LacksFamily is true if the peer has not enabled the IP family of some routes. No BGP speaker could advertise those
-	// routes to this peer.
+	// LacksFamily is true if some routes cannot be advertised because the peer has not enabled their IP family. Any other
+	// BGP speaker would have the same problem.
 	LacksFamily bool `json:"lacksFamily,omitempty"`
 }
 
-// PeerLacksFamily reports whether the peer has not enabled the IP family of some routes. Unlike LacksFamily, it also
-// works for agents up to commit cd7b7bf5, which report this only in Reason.
+// PeerLacksFamily returns LacksFamily. Old agents (up to commit cd7b7bf5) do not set that field, so it also looks for
+// their message in Reason.
 func (s BGPSession) PeerLacksFamily() bool {
 	return s.LacksFamily || strings.Contains(s.Reason, "the peer has not enabled this family for the node")
 }

@@ -13,8 +13,8 @@ type Observation struct {
 	Broken bool   // false for a warning, which leaves the cluster healthy
 }
 
-// SetFindings replaces the findings of an observer. An empty list means that it has found no problems. The observer's
-// name is used only as a key.
+// SetFindings replaces the problems that one check has reported. observer is any unique name for that check. Passing no
+// findings clears its problems.
 func (b *Board) SetFindings(observer string, findings ...Observation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -19,10 +19,9 @@ type Entry struct {
 	Applied   uint64    `json:"applied"`         // latest revision that was applied completely
 	Seen      uint64    `json:"seen"`            // latest revision that was attempted
 	Error     string    `json:"error,omitempty"` // error of the last attempt; empty if it succeeded
-	Since     time.Time `json:"since"`           // when the current series of errors began, or else when Applied was set
+	Since     time.Time `json:"since"`           // when the component began to fail, or else last advanced
 	Failures  int       `json:"failures,omitempty"`
-	// Note describes requested features that the component cannot provide although it works. The component still counts as
-	// healthy.
+	// Note warns about a requested feature that the component cannot provide. The component still counts as healthy.
 	Note string `json:"note,omitempty"`
 	// BehindSince is when Applied fell behind the published revision. It is zero if the component is up to date.
 	BehindSince time.Time `json:"behindSince,omitzero"`
@@ -66,7 +65,7 @@ func (e *Entry) recordSuccess(revision uint64) {
 	e.Since = time.Now()
 }
 
-// recordFailure stores err. Only the first of several consecutive failures resets Since.
+// recordFailure stores err. Since stays at the time of the first failure in a row.
 func (e *Entry) recordFailure(err error) {
 	if e.Error == "" {
 		e.Since = time.Now()
@@ -75,7 +74,7 @@ func (e *Entry) recordFailure(err error) {
 	e.Failures++
 }
 
-// Publish records that there is a new revision to apply. It does not wake Wait.
+// Publish records that there is a new revision to apply. Callers of Wait are not woken up.
 func (b *Board) Publish(revision uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -132,7 +131,7 @@ func (b *Board) Entries() []Entry {
 	return b.sortedEntriesLocked()
 }
 
-// sortedEntriesLocked implements Entries. The caller must hold b.mu.
+// sortedEntriesLocked returns a sorted copy of the entries. The caller must hold b.mu.
 func (b *Board) sortedEntriesLocked() []Entry {
 	entries := make([]Entry, 0, len(b.entries))
 	for _, entry := range b.entries {
@@ -149,8 +148,7 @@ func (b *Board) sortedEntriesLocked() []Entry {
 // report.
 func (b *Board) Wait(ctx context.Context, done func([]Entry) bool) error {
 	for {
-		// Take the entries and the channel under one lock, so that no report in between is missed. updateEntry closes the
-		// channel.
+		// Get the entries and the change notification under the same lock, so that no update between the two is missed.
 		b.mu.Lock()
 		entries := b.sortedEntriesLocked()
 		if b.changed == nil {
@@ -180,8 +178,8 @@ func ReachedRevision(revision uint64) func([]Entry) bool {
 	}
 }
 
-// NodeAttempted returns a condition for Wait that is true once the node has finished a round for any revision, with or
-// without errors. A Note does not count, because a component may set it in the middle of a round.
+// NodeAttempted returns a condition for Wait that is true once a component of the node has tried to apply a revision,
+// with or without success. An entry that only SetNote has created does not count.
 func NodeAttempted(node string) func([]Entry) bool {
 	return func(entries []Entry) bool {
 		return slices.ContainsFunc(entries, func(e Entry) bool { return e.Node == node && e.Seen > 0 })
