@@ -2,7 +2,7 @@ package model
 
 import "regexp"
 
-// AccessLog is the access log configuration of an ingress-nginx class that minato has taken over.
+// AccessLog holds the access log settings from the ConfigMap of ingress-nginx.
 type AccessLog struct {
 	// Format is the template for one log line, without the newline. It uses nginx's variable names.
 	Format          Template
@@ -24,5 +24,5 @@ const (
 	EscapeNone
 )
 
-// UnknownVariable replaces the variables in a log format that minato does not support. It never has a value.
+// UnknownVariable stands in for any variable in a log format that minato does not support. It never has a value.
 const UnknownVariable = "unknown"

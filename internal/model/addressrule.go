@@ -34,8 +34,8 @@ func DeniesAddress(rules []AddressRule, client netip.Addr) bool {
 	return false
 }
 
-// WithAddressRules returns a copy of a that also applies nginx's allow and deny rules, after its own allowlist and
-// denylist. As in nginx, the rules have no effect if a already has an allowlist. a may be nil.
+// WithAddressRules returns a copy of a with nginx's allow and deny rules added to its lists. If a already has an
+// allowlist, the rules are ignored, as in nginx. a may be nil.
 func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 	if len(rules) == 0 || (a != nil && len(a.Allow) > 0) {
 		return a
@@ -63,7 +63,6 @@ func (a *AccessControl) WithAddressRules(rules []AddressRule) *AccessControl {
 		}
 	}
 
-	// If the rules have added no range, keep a as it is, even if it is nil.
 	if len(merged.Allow)+len(merged.Deny) == 0 {
 		return a
 	}
@@ -85,8 +84,8 @@ func (a *AccessControl) applyCatchAllRule(rule AddressRule, allowed []netip.Pref
 	}
 }
 
-// appendPrefixExcept appends prefixes to dst that cover all of prefix except the holes. Once dst is very long, it gives
-// up on the holes and appends the remaining prefixes whole.
+// appendPrefixExcept subtracts the ranges in holes from prefix, and appends the remaining ranges to dst. To limit the
+// size of dst, it stops subtracting once dst has more than 10,000 entries.
 func appendPrefixExcept(dst []netip.Prefix, prefix netip.Prefix, holes []netip.Prefix) []netip.Prefix {
 	const maxPrefixes = 10_000
 
@@ -108,7 +107,7 @@ func appendPrefixExcept(dst []netip.Prefix, prefix netip.Prefix, holes []netip.P
 	bits := prefix.Bits()
 	upperBytes := prefix.Addr().AsSlice()
 	upperBytes[bits/8] |= 0x80 >> (bits % 8)
-	upperAddr, _ := netip.AddrFromSlice(upperBytes) // cannot fail: the bytes come from an address
+	upperAddr, _ := netip.AddrFromSlice(upperBytes)
 
 	dst = appendPrefixExcept(dst, netip.PrefixFrom(prefix.Addr(), bits+1), innerHoles)
 	return appendPrefixExcept(dst, netip.PrefixFrom(upperAddr, bits+1), innerHoles)

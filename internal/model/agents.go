@@ -10,8 +10,8 @@ import (
 // show which nodes have a live agent.
 const AgentServiceName = "minato-agent"
 
-// MaxHeartbeatNodes is the largest cluster size at which agents exchange heartbeats, because each agent sends them to
-// all others. In larger clusters, only the Node conditions show which nodes are healthy.
+// MaxHeartbeatNodes is the largest cluster in which agents exchange heartbeats. Every agent sends them to all others,
+// which does not scale further. Larger clusters rely on the Node conditions alone.
 const MaxHeartbeatNodes = 100
 
 // maxLeaderCandidates is the number of agents that take part in leader election.
@@ -41,8 +41,8 @@ func (e *Editor) SetAgent(node string, live bool) {
 	}
 }
 
-// AgentsKnown reports whether the API shows which nodes have a live agent. It returns false if the agents have no
-// Service, or if none of them is ready.
+// AgentsKnown reports whether the snapshot knows which nodes run minato-agent. That needs the Service AgentServiceName
+// with at least one ready endpoint.
 func (s *Snapshot) AgentsKnown() bool { return s.agents.Len() > 0 }
 
 // LacksAgent reports whether the node is known to have no live agent.
@@ -66,5 +66,5 @@ func (s *Snapshot) IsLeaderCandidate(node string) bool {
 		}
 		rank++
 	}
-	return s.Complete && rank == 0 // rank is 0 only if no live agent is known
+	return s.Complete && rank == 0 // if no live agent is known, every agent is a candidate
 }

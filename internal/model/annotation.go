@@ -14,8 +14,9 @@ const (
 	// the first addresses with loadBalancerIP, so Services that minato creates must not take those.
 	LastAddressAnnotation = "minato.io/prefer-last-address"
 
-	// LastResortAnnotation is "true" on the Services that expose minato's proxies; see AddressRequest.LastResort. Draining
-	// a node can leave all proxies on excluded nodes, and Kubernetes never moves pods back.
+	// LastResortAnnotation lets nodes with the exclude-from-external-load-balancers label announce a Service's address if
+	// no other node has ready endpoints. minato sets it on its proxies' Services, because after a node drain all proxy
+	// pods may stay on such nodes.
 	LastResortAnnotation = "minato.io/excluded-nodes-as-last-resort"
 
 	// ServeUnprotectedAnnotation is "true" on a route, Gateway or ListenerSet that should be served even though minato

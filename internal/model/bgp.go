@@ -15,7 +15,8 @@ type BGPPeer struct {
 	Nodes   Selectors    `json:"Nodes"` // selects the nodes that peer with this router
 	Session BGPSession   `json:"Session"`
 	BFD     *BFDProfile  `json:"BFD"` // nil if BFD is disabled
-	// DisableMP is spec.disableMP. It is only used to work out which routes an old MetalLB sends to this peer.
+	// DisableMP is the BGPPeer's spec.disableMP. minato's own speaker ignores it; it only tells which routes an old
+	// MetalLB sends to this peer.
 	DisableMP bool `json:"-"`
 }
 
@@ -47,8 +48,8 @@ type Password string
 // Format implements fmt.Formatter. It prints a placeholder instead of the password.
 func (Password) Format(f fmt.State, _ rune) { fmt.Fprint(f, "(hidden)") }
 
-// Negotiated returns only the settings that cannot change during a session. It clears the local timers, which the peer
-// never learns.
+// Negotiated returns s without the two timers that the peer never learns. Changing any remaining setting requires a new
+// session.
 func (s BGPSession) Negotiated() BGPSession {
 	s.Keepalive = 0
 	s.ConnectRetry = 0
@@ -109,8 +110,8 @@ func (l *LoadBalancing) BGPNotes() []string {
 				continue
 			}
 
-			// A ConfigMap holds both pools and BGP settings. If it is invalid although its pools were accepted (l.Problem is
-			// empty), the error must be in the BGP settings.
+			// MetalLB's ConfigMap holds both pools and BGP settings. An error in the pools sets l.Problem, so any other error is
+			// in the BGP settings.
 			concernsBGP := kind != "ConfigMap" || (note.Reason == InvalidConfig && l.Problem == "")
 			if concernsBGP {
 				notes = append(notes, note.String())

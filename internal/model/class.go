@@ -10,17 +10,18 @@ import (
 	"time"
 )
 
-// ClassPlacement says at which address minato serves an IngressClass that it has taken over.
+// ClassPlacement says at which address minato serves an IngressClass.
 type ClassPlacement uint8
 
 // The addresses at which a class can be served.
 const (
 	AtSharedAddress    ClassPlacement = iota // the proxy's main address, shared with other classes
 	AtExclusiveAddress                       // the proxy's main address, where no other class is served
-	AtDedicatedAddress                       // the address of the class's own Service, see ClassService
+	AtDedicatedAddress                       // a separate Service and IP, only for this class
 )
 
-// IsServedAt reports whether c is served at the address of the named class. The empty name means the shared address.
+// IsServedAt reports whether c's IngressClass is reachable at the address of the named class. An empty name means the
+// proxy's main address.
 func (c *ProxyConfig) IsServedAt(class string) bool {
 	return c.Class == class || (class == "" && c.Placement != AtDedicatedAddress)
 }
@@ -41,8 +42,9 @@ const (
 	DefaultReadTimeout = time.Minute // for Header and Body
 )
 
-// The range of ports on which node proxies listen for classes with a dedicated address. As with Gateways, the listening
-// port identifies the class of a connection. The assigned ports are stored only in the class's Service.
+// The ports on which node proxies listen for IngressClasses that have their own Service. Each class gets different
+// ports, so the port tells the proxy which class a connection is for. The Service's targetPorts are the only record of
+// the assignment.
 const (
 	FirstClassTargetPort = 23800
 	LastClassTargetPort  = 23999
@@ -58,8 +60,8 @@ var (
 	invalidLabelChars = regexp.MustCompile(`[^a-z0-9-]`)
 )
 
-// ClassService returns the name of the Service that exposes a class with a dedicated address. For the empty class, it
-// returns IngressService. A class name that is not valid in a Service name is sanitized and gets a checksum.
+// ClassService returns the name of the Service for an IngressClass that has its own IP, or IngressService if class is
+// empty. If class cannot be part of a Service name, it is sanitized and gets a checksum.
 func ClassService(class string) ServiceName {
 	if class == "" {
 		return IngressService
@@ -81,8 +83,7 @@ func isClassService(n ServiceName) bool {
 // IsDedicatedProxyService reports whether the Service exposes a Gateway, or an IngressClass with a dedicated address.
 func (s *Service) IsDedicatedProxyService() bool { return s.GatewayUID != "" || isClassService(s.Name) }
 
-// ClassServices iterates over the Services whose names have the form that ClassService returns. This includes the
-// Services of classes that are no longer taken over.
+// ClassServices iterates over the Services named minato-ingress-CLASS, even if minato no longer serves that class.
 func (s *Snapshot) ClassServices() iter.Seq[*Service] {
 	first := ServiceName{Namespace: IngressService.Namespace, Name: IngressService.Name + "-"}
 	return func(yield func(*Service) bool) {

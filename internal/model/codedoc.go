@@ -1,23 +1,23 @@
 package model
 
-// UnreadKinds is a bit set of object kinds. A Finding may be a false alarm if objects of these kinds exist but were not
-// read.
+// UnreadKinds is a bit set of object kinds that a check may not have read, such as those of an unrendered chart. An
+// object of such a kind could make a Finding a false alarm.
 type UnreadKinds uint8
 
-// The kinds of unread objects. Finding.Cause narrows down which objects matter.
+// The kinds of objects that may be unread. Each comment says which objects of the kind are relevant to a Finding.
 const (
-	UnreadServices    UnreadKinds = 1 << iota // the Service that Cause names
-	UnreadBackends                            // pods or EndpointSlices of that Service
-	UnreadPolicies                            // policies in the namespace of Cause
-	UnreadClients                             // pods in the namespace of Cause
-	UnreadRoutes                              // Ingresses and routes for the host that Cause names
-	UnreadMiddlewares                         // the Middleware that Cause names
+	UnreadServices    UnreadKinds = 1 << iota // the Service in Finding.Cause
+	UnreadBackends                            // the pods and EndpointSlices of the Service in Finding.Cause
+	UnreadPolicies                            // the policies in the namespace of Finding.Cause
+	UnreadClients                             // the pods in the namespace of Finding.Cause
+	UnreadRoutes                              // the Ingresses and routes for the host in Finding.Cause
+	UnreadMiddlewares                         // the Traefik Middleware in Finding.Cause
 )
 
 // CodeDoc describes one Code.
 type CodeDoc struct {
 	Code Code
-	// ChangedBy names the kinds of unread objects that could resolve the finding.
+	// ChangedBy lists the kinds of objects that could make the finding a false alarm, if some of them were not read.
 	ChangedBy UnreadKinds
 	Meaning   string
 }

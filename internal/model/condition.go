@@ -15,7 +15,7 @@ const (
 // Condition is a Gateway API status condition without its lastTransitionTime.
 type Condition struct {
 	Type            string
-	True            bool // false for both False and Unknown
+	True            bool // false if the status is "False" or "Unknown"
 	Reason, Message string
 	Generation      int64 // observedGeneration
 }
@@ -50,8 +50,8 @@ func (cs Conditions) IsTrue(conditionType string) bool {
 	return c.True
 }
 
-// ReportedStatus is the current status of a Gateway API object, as written by any controller. No plan depends on it.
-// The status writer compares it with the desired status, and explain shows it for the objects of other controllers.
+// ReportedStatus is the status that a Gateway API object currently has in the API, from any controller. It never
+// affects routing. minato reads it only to see whether it needs an update, and to show it in `minato explain`.
 type ReportedStatus struct {
 	APIVersion string // the version in which the object was read
 	Conditions Conditions

@@ -24,7 +24,7 @@ type Connection struct {
 	Via                                Frontend
 	Client, Frontend, TranslatedClient netip.AddrPort
 	Established                        bool // TCP only: the backend has answered the SYN
-	Inherited                          bool // older than its Service; see drain.Timers.PredatesService
+	Inherited                          bool // left behind by a deleted Service that had the same ClusterIP
 }
 
 // CloseReason says why minato closes a connection. The values are used as metric labels.
@@ -72,8 +72,8 @@ type DrainingBackend struct {
 	TimeLeft time.Duration  `json:"Left"`   // time until the open connections are closed
 }
 
-// ActiveBackends returns the backends that may get new connections. A backend that node skips only because of topology
-// hints or a traffic policy still counts as active.
+// ActiveBackends returns the backends that may get new connections anywhere in the cluster. That includes those which
+// node does not use because of topology hints or a traffic policy.
 func (s *Service) ActiveBackends(node *Node) map[BackendKey]*Backend {
 	// Frontends with the same selectionKey select the same backends.
 	type selectionKey struct {
@@ -96,12 +96,12 @@ func (s *Service) ActiveBackends(node *Node) map[BackendKey]*Backend {
 	}
 
 	for _, f := range s.Frontends {
-		// Select as for a load balancer, and without a node, so that neither hints nor the policy Local apply.
+		// Add the cluster-wide backends. A LoadBalancer frontend with a nil node ignores topology hints and the policy Local.
 		clusterWide := Frontend{Addr: f.Addr, Protocol: f.Protocol, PortName: f.PortName, Kind: LoadBalancer}
 		addBackends(clusterWide, nil)
 
-		// Add the node's own choice too. With internalTrafficPolicy Local, the node may fall back to a terminating backend
-		// although other nodes have ready ones.
+		// Add the backends that this node uses. With internalTrafficPolicy Local, that may be a terminating backend even
+		// though other nodes have ready ones.
 		addBackends(f, node)
 	}
 	return active

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// DeadNodes returns the sorted names of the nodes whose heartbeats no longer reach the agent on node self. It returns
-// nil if self is cut off from most other agents, because the fault is then with self.
+// DeadNodes returns the sorted names of the nodes whose heartbeats no longer reach the node named self. If that node
+// has lost contact with most others, its own network has probably failed, so DeadNodes returns nil.
 func DeadNodes(self string, peers []Peer) (nodes []string) {
 	for _, p := range peers {
 		switch {
@@ -40,8 +40,8 @@ func (s *Snapshot) WithDeadNodes(nodes []string, last *Snapshot) *Snapshot {
 	return &next
 }
 
-// setDeadNodesInChangedServices sets Service.DeadNodes in the Services that have changed since the snapshot last, and takes all
-// other Services from last. Both snapshots must have the same dead nodes.
+// setDeadNodesInChangedServices recomputes Service.DeadNodes only for the Services that have changed since the previous
+// snapshot, and reuses all others. Both snapshots must have the same dead nodes.
 func (s *Snapshot) setDeadNodesInChangedServices(last *Snapshot) {
 	s.services = last.services
 	s.servicesWithoutDeadNodes.Diff(last.servicesWithoutDeadNodes, func(name ServiceName, _, svc *Service) {
@@ -53,8 +53,8 @@ func (s *Snapshot) setDeadNodesInChangedServices(last *Snapshot) {
 	})
 }
 
-// setDeadNodesInAllServices sets Service.DeadNodes in every Service with endpoints on a dead node. If the result is the same as
-// in the snapshot last, it reuses that pointer, so that the Service is not planned again.
+// setDeadNodesInAllServices sets Service.DeadNodes in every Service with endpoints on a dead node. A Service that is
+// the same as in the previous snapshot keeps its pointer, so that it does not look changed.
 func (s *Snapshot) setDeadNodesInAllServices(last *Snapshot) {
 	for name, svc := range s.servicesWithoutDeadNodes.All() {
 		marked := svc.withDeadNodes(s.deadNodes)
@@ -72,8 +72,8 @@ func (s *Snapshot) setDeadNodesInAllServices(last *Snapshot) {
 	}
 }
 
-// withDeadNodes returns a copy of the Service with DeadNodes set to those of deadNodes that host one of its ready
-// endpoints. If there are none, it returns s itself.
+// withDeadNodes returns a copy of the Service whose DeadNodes lists the dead nodes that host its ready endpoints. If
+// there are none, it returns s itself.
 func (s *Service) withDeadNodes(deadNodes []string) *Service {
 	var affected []string
 	collectNodes := func(svc *Service) {
@@ -84,7 +84,7 @@ func (s *Service) withDeadNodes(deadNodes []string) *Service {
 		}
 	}
 
-	// The endpoints of the Services that s forwards to (its shares) count too.
+	// Check the Service's own endpoints, and those of the Services that it forwards to.
 	collectNodes(s)
 	for _, shares := range s.Shares {
 		for _, share := range shares {
@@ -103,9 +103,11 @@ func (s *Service) withDeadNodes(deadNodes []string) *Service {
 	return &marked
 }
 
-// DeadNodeFilter returns a function that reports whether new connections from node should avoid a ready backend because
-// the backend's node is dead. A backend is avoided only if candidates has a ready replacement on a live node, for the
-// same port and IP family. With publishNotReadyAddresses, no backend is avoided.
+// DeadNodeFilter returns a function that reports whether node should avoid a ready backend because that backend's node
+// is dead.
+//
+// A backend is avoided only if candidates has another ready backend on a live node, with the same port and IP family.
+// Services with publishNotReadyAddresses are exempt.
 func (s *Service) DeadNodeFilter(node *Node, candidates iter.Seq[*Backend]) func(*Backend) bool {
 	if len(s.DeadNodes) == 0 || s.PublishNotReady {
 		return func(*Backend) bool { return false }

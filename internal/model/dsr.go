@@ -2,8 +2,8 @@ package model
 
 import "slices"
 
-// maxDSRPorts is the most ports that a Service with direct server return may have. Each port has its own hash buckets,
-// so programming a larger Service would delay the others for too long.
+// maxDSRPorts is the most ports that a Service with direct server return may have. Each port needs its own hash buckets
+// in the kernel, so a Service with more ports would take too long to program.
 const maxDSRPorts = 64
 
 // DSRBlocker returns a Finding that says which of the Service's settings rules out direct server return. It returns the
@@ -12,7 +12,7 @@ func (s *Service) DSRBlocker() Finding {
 	switch {
 	case s.Type != TypeLoadBalancer || !s.Proxied:
 		return SettingIgnored.Findingf("it is only for a Service of type LoadBalancer that minato proxies")
-	case s.ExternalTrafficPolicy != Local && s.GatewayUID != "": // the policy follows from the listeners
+	case s.ExternalTrafficPolicy != Local && s.GatewayUID != "": // a Gateway's user cannot set the policy directly
 		return SettingIgnored.Finding("the Gateway has only TCP and UDP listeners, which use the pods of all nodes anyway",
 			"remove it from spec.infrastructure.annotations")
 	case s.ExternalTrafficPolicy != Local:

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// IsAllowedUpstreamAddr reports whether the proxies may connect to an address that an Ingress or a Service refers to by
-// hostname. It rejects addresses that only the machine itself should reach: loopback, link-local and cloud metadata
-// addresses.
+// IsAllowedUpstreamAddr reports whether the proxy may connect to addr, the result of resolving a hostname in an Ingress
+// or a Service. It rejects loopback, link-local and cloud metadata addresses.
 func IsAllowedUpstreamAddr(addr netip.Addr) bool {
 	if !addr.IsValid() || addr.Zone() != "" {
 		return false
@@ -44,7 +43,7 @@ func mustParsePrefixes(texts ...string) (prefixes []netip.Prefix) {
 
 // AuthCache configures the caching of responses from an external authentication server (auth-url).
 type AuthCache struct {
-	Key  Template // requests for the same host and rule share a response if their keys are equal
+	Key  Template // the cache key, within one host and rule
 	TTLs []StatusTTL
 }
 

@@ -14,7 +14,7 @@ type BackendFailure struct {
 	At      time.Time
 }
 
-// The reason of the Event that reports a BackendFailure, and the annotation of that Event with the backend's address.
+// A BackendFailure is reported as an Event with this reason. The annotation on that Event holds the backend's address.
 const (
 	BackendFailureReason     = "BackendFailed"
 	BackendFailureAnnotation = "minato.io/backend"

@@ -5,14 +5,13 @@ import (
 	"slices"
 )
 
-// Finding is a problem or warning that the user should know about, attached to an object or a result. The code that
-// makes a decision also creates its Finding. Other code may inspect Code, Cause and Shared, but never Text. Findings
-// are comparable.
+// Finding is a problem or warning to show to the user. Code that needs to react to a Finding may check Code, Cause and
+// Shared, but must never parse Text. Findings can be compared with ==.
 type Finding struct {
 	Code  Code
 	Cause ObjectRef // for example the missing Service or the older Ingress; may be zero
-	// Shared is true if the component that minato replaces behaves the same. It defaults to false, so a new kind of
-	// problem counts as a difference.
+	// Shared is true if the software that minato replaces, such as ingress-nginx, has the same problem. If it is false,
+	// the problem counts as a difference that migrating would introduce.
 	Shared bool
 	Text   string
 	Fix    string // the change that most likely resolves the problem; may be empty
@@ -37,7 +36,7 @@ func (c Code) Finding(text, fix string) Finding {
 	return c.Findingf("%s", text).Fixf("%s", fix)
 }
 
-// Sharedf is like Findingf, but also sets Shared.
+// Sharedf is like Findingf, for a problem that the software which minato replaces has too.
 func (c Code) Sharedf(format string, args ...any) Finding {
 	return c.Findingf(format, args...).SharedIf(true)
 }
@@ -82,7 +81,7 @@ func (f *Finding) OrZero() Finding {
 // String returns the text, followed by the fix if there is one.
 func (f Finding) String() string { return f.Text + PrefixIfNotEmpty("; ", f.Fix) }
 
-// MarshalText encodes the Finding as its message alone, because the released JSON output has lists of strings.
+// MarshalText encodes the Finding as a plain string, to stay compatible with the JSON output of earlier releases.
 func (f Finding) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -117,10 +116,10 @@ func (fs Findings) Texts() (texts []string) {
 	return texts
 }
 
-// KindAnnotation is the Kind of a Finding.Cause that refers to one of minato's annotations. The Name is the annotation
-// key.
+// KindAnnotation is used as Finding.Cause.Kind if the cause is one of minato's annotations. Cause.Name is then the
+// annotation key.
 const KindAnnotation = "annotation"
 
-// KindCanaryBehavior is the Kind of a Finding.Cause that refers to the annotation affinity-canary-behavior on a main
-// Ingress.
+// KindCanaryBehavior is used as Finding.Cause.Kind if the cause is the annotation affinity-canary-behavior on a
+// canary's main Ingress.
 const KindCanaryBehavior = "affinity-canary-behavior"

@@ -65,7 +65,7 @@ type ObjectMeta struct {
 // IgnoredAnnotations holds the findings about an object's minato.io annotations that are invalid and thus ignored.
 type IgnoredAnnotations struct {
 	Metadata       Findings
-	Infrastructure Findings // about a Gateway's spec.infrastructure.annotations, which go to its Service
+	Infrastructure Findings // about the annotations in a Gateway's spec.infrastructure
 }
 
 // CompareAge orders objects by the Gateway API's rule for conflicts: oldest first, then by "namespace/name".
@@ -85,8 +85,8 @@ func (o *ObjectMeta) CompareAge(other *ObjectMeta) int {
 // GatewayAPI holds the Gateway API objects of all controllers. The objects are immutable, and an unchanged object is
 // the same pointer in the next snapshot. Use OrderedMap.Diff to find changes.
 type GatewayAPI struct {
-	// Synced is true once all kinds and the objects that they refer to have been read, or are known to be missing from the
-	// API.
+	// Synced is true once the initial sync of the Gateway API objects, and of the objects that they refer to, has
+	// finished. Kinds that are not installed count as synced.
 	Synced             bool
 	Classes            OrderedMap[string, *GatewayClass]
 	Gateways           OrderedMap[ObjectName, *Gateway]
@@ -95,10 +95,11 @@ type GatewayAPI struct {
 	// AttachedRoutes counts the accepted routes of each listener. It is stored separately, so that adding a route does
 	// not change the Gateway.
 	AttachedRoutes OrderedMap[ListenerRef, int]
-	// ConfigMaps is the set of ConfigMaps with CAs or parameters that served objects refer to. Each has its own watch.
+	// ConfigMaps is the set of ConfigMaps that minato must watch, because they hold CAs or parameters for its Gateway API
+	// objects.
 	ConfigMaps OrderedMap[ObjectName, bool]
-	// Reported holds the current status of each object in the API. It is stored separately, so that a status update does
-	// not change any plan.
+	// Reported holds the status that each object currently has in the API. It is stored separately, so that a status
+	// update does not make the object look changed.
 	Reported OrderedMap[ObjectRef, *ReportedStatus]
 }
 
@@ -157,21 +158,22 @@ type Gateway struct {
 	Controller string // controller of the class; empty if the class does not exist
 	Served     bool   // this process serves the Gateway
 
-	// Conditions includes Programmed only if that is certain to be false, whatever the state of addresses and proxies. The
-	// same applies to the conditions of listeners and ListenerSets.
+	// Conditions holds the conditions that follow from the configuration alone. Programmed also depends on addresses and
+	// proxies, so it is included only if it is certainly false. The same holds for listeners and ListenerSets.
 	Conditions   Conditions
 	Listeners    []*Listener    // the Gateway's own listeners, in spec order
 	ListenerSets []*ListenerSet // all sets that refer to the Gateway, accepted or not; oldest first
-	Ports        []GatewayPort  // sorted ports of the listeners that are Valid or have MissingCertificate
+	Ports        []GatewayPort  // sorted; omits invalid listeners, unless they only lack a certificate
 	Addresses    []netip.Addr   // the requested addresses
-	SourceRanges []netip.Prefix // client ranges for the Gateway's Service; if empty, that Service decides
+	SourceRanges []netip.Prefix // allowed clients; if empty, the Service's own ranges apply
 	// Labels and Annotations come from spec.infrastructure. They are set on the objects created for the Gateway.
 	Labels, Annotations map[string]string
 	ClientCertificate   *Certificate // presented to TLS backends; may be nil
-	Parameters          *ProxyConfig // the Gateway's parameters merged over its class's; nil if neither has any
+	Parameters          *ProxyConfig // the Gateway's parameters, with defaults from its class; may be nil
 }
 
-// IsDelegated reports whether other minato pods serve the Gateway and write its status. g may be nil.
+// IsDelegated reports whether the Gateway belongs to minato, but is served by other minato pods than this one. g may be
+// nil.
 func (g *Gateway) IsDelegated() bool {
 	return g != nil && !g.Served && g.Controller == GatewayController
 }
@@ -196,8 +198,8 @@ func (g *Gateway) ForwardingRoute(l *Listener) ObjectRef {
 	return ObjectRef{}
 }
 
-// GatewayService returns the name of the Service that exposes a Gateway. It truncates long names and replaces dots, so
-// it appends a hash to keep the result unique.
+// GatewayService returns the name of the Service that exposes a Gateway. The name ends in a hash, because truncating it
+// and replacing its dots could otherwise cause collisions.
 func GatewayService(gateway ObjectName) ServiceName {
 	name := strings.ReplaceAll(gateway.Name[:min(len(gateway.Name), 40)], ".", "-")
 	sum := crc32.ChecksumIEEE([]byte(gateway.Name))
@@ -221,11 +223,11 @@ type GatewayPort struct {
 	Number   uint16
 	Protocol Protocol
 	Proxied  bool // the port has HTTP, HTTPS or TLS listeners; otherwise the kernel forwards it
-	// TargetPort is where the proxies listen for a Proxied port. It is stored only as the targetPort of the Gateway's
-	// Service. It is 0 while that targetPort is outside the reserved range, or is taken by another port.
+	// TargetPort is the port on which the proxies listen if Proxied is set. It is read from the Gateway's Service, and is
+	// 0 if the value there is outside the reserved range or not unique.
 	TargetPort uint16
 	HTTP3      bool      // Number and TargetPort are also served over UDP
-	Route      ObjectRef // the oldest route, which receives the connections unless the port is Proxied
+	Route      ObjectRef // if not Proxied: the oldest attached route, which gets all connections
 	Shares     []Share   // the weighted backends of Route
 }
 
@@ -309,8 +311,8 @@ type Listener struct {
 	TLSOptions       TLSOptions        // from the Gateway's parameters
 	RouteKinds       []string          // the kinds of routes that may attach
 	Valid            bool              // the listener serves its routes
-	// MissingCertificate is true if the listener is invalid only because it lacks a certificate. It keeps its existing
-	// port, so that open connections survive.
+	// MissingCertificate is true if the listener is invalid only because it lacks a certificate. Its port then stays in
+	// the Gateway's Service, so that open connections survive.
 	MissingCertificate bool
 	Conditions         Conditions
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Route is an HTTPRoute, GRPCRoute, TLSRoute, TCPRoute or UDPRoute. Its references are looked up only if one of its
-// parents is served.
+// Route is an HTTPRoute, GRPCRoute, TLSRoute, TCPRoute or UDPRoute. Its backends are resolved only if minato serves one
+// of its parent Gateways.
 type Route struct {
 	ObjectMeta
 	Hostnames []string
@@ -69,8 +69,8 @@ type RouteParent struct {
 	Conditions     Conditions
 	// NamespaceRefused is true if a listener rejects the route only because of the route's namespace.
 	NamespaceRefused bool
-	// Attachments can be set even if the route is not accepted. Requests for a route without any usable rule then get
-	// errors, instead of falling through to other routes.
+	// Attachments lists the listeners that the route is attached to. A route that is rejected for having no usable rule
+	// stays attached, so that its requests fail instead of going to another route.
 	Attachments []Attachment
 }
 
@@ -94,7 +94,7 @@ func (a Attachment) Hostnames(routeHostnames []string) []string {
 type RouteRule struct {
 	Name    string
 	Matches []RouteMatch // a request must match one of these; empty for TLSRoutes, TCPRoutes and UDPRoutes
-	Policy  *RoutePolicy // never nil; the rule's mirrors are in Mirrors instead
+	Policy  *RoutePolicy // never nil; its Mirrors field is unused
 	// Problem says why the rule cannot be applied. Matching requests then get status 500.
 	Problem  string
 	Backends []RouteBackend
@@ -106,7 +106,7 @@ type RouteRule struct {
 type AuthFilter struct {
 	Prefix            string   // prepended to the path that is sent to the auth server
 	Headers           []string // request headers that are sent to the auth server
-	MaxBody           int64    // largest body sent to the auth server; larger ones are rejected; 0 sends no body
+	MaxBody           int64    // larger request bodies are rejected; 0 sends no body to the auth server
 	AfterHeaderFilter bool     // the filter runs after RequestHeaderModifier
 }
 
@@ -117,8 +117,8 @@ type RouteMatch struct {
 	Regexp         *regexp.Regexp
 	Method         string
 	Headers, Query []ValueMatch
-	// ServiceLength and MethodLength are the lengths of a GRPCRoute's service and method names. They decide the precedence
-	// of the match.
+	// ServiceLength and MethodLength are the lengths of a GRPCRoute's service and method names. If several rules match,
+	// longer names win.
 	ServiceLength, MethodLength int
 }
 
@@ -134,10 +134,10 @@ type RouteBackend struct {
 	Service ServiceName
 	Port    uint16
 	Weight  int
-	// Problem says why the backend cannot be used. Its share of the requests then gets status 500, and its share of the
-	// connections is refused.
+	// Problem says why the backend cannot be used. Requests that would go to it get status 500, and connections are
+	// refused.
 	Problem  *Finding
-	Upstream Upstream     // from the port's appProtocol and BackendTLSPolicy, and the rule's timeouts
+	Upstream Upstream     // how to connect: protocol, TLS and timeouts
 	Policy   *RoutePolicy // the backend's own filters, applied after the rule's; may be nil
 }
 
@@ -193,9 +193,9 @@ type PolicyTarget struct {
 type BackendTrust struct {
 	Policy ObjectName // the BackendTLSPolicy that configures the verification
 	CAs    [][]byte   // in DER; if empty, the system's CAs are used
-	// Hostnames and URIs are verified instead of Upstream.ServerName. The certificate must contain one of them.
+	// If Hostnames or URIs is set, the certificate must contain one of these names instead of Upstream.ServerName.
 	Hostnames, URIs []string
-	Pinned          bool // the backend must present one of CAs itself; names and validity dates are ignored
+	Pinned          bool // the backend's own certificate must be in CAs; names and dates are ignored
 }
 
 // PinCertificateOption is the BackendTLSPolicy option that sets BackendTrust.Pinned. It is meant for devices with a

@@ -18,13 +18,14 @@ type Ingress struct {
 	UID     string    // needed to record Events on the API object
 	Created time.Time // if two Ingresses claim the same host and path, the older one wins
 	Class   string    // from the class annotation or spec.ingressClassName; empty if neither is set
-	// SpecClassName is spec.ingressClassName if the annotation names a different class. ingress-nginx uses the field in
-	// that case.
+	// SpecClassName is spec.ingressClassName if that differs from the class annotation. ingress-nginx then prefers it to
+	// the annotation.
 	SpecClassName string
-	// DedicatedClass is the class if it has a dedicated address, and empty if the Ingress uses the shared address.
+	// DedicatedClass is the name of the Ingress's class if that class has its own Service and IP. It is empty if the
+	// Ingress is served at the proxy's main address.
 	DedicatedClass  string
-	TakenOverConfig *ProxyConfig // nil unless TakenOver is set
-	Parameters      *ProxyConfig // the parameters of one of minato's own classes; nil if the class has none
+	TakenOverConfig *ProxyConfig // the class's ingress-nginx settings; nil unless TakenOver is set
+	Parameters      *ProxyConfig // from the IngressClass's spec.parameters; may be nil
 
 	// DefaultBackend gets the requests for the Ingress's hosts that match no path. In an Ingress without rules, it gets
 	// the requests for all unknown hosts.
@@ -33,17 +34,17 @@ type Ingress struct {
 	TLS            []IngressTLS
 	Addrs          []netip.Addr // the IPs in status.loadBalancer.ingress
 	Hostnames      []string     // the hostnames in status.loadBalancer.ingress
-	Findings       Findings     // user-facing warnings about fields that package source could not use
-	// Raw is kept so that the annotations can be parsed again, because their meaning changes once the class is taken over.
-	// It is nil in a fallback Ingress.
+	Findings       Findings     // warnings for the user about invalid or ignored fields
+	// Raw keeps the unparsed annotations, because their meaning depends on the class's ingress-nginx settings. It is nil
+	// in the fail-closed version of an Ingress.
 	Raw *RawIngress
-	// IgnoredAnnotations lists the ingress-nginx annotations on an Ingress whose class has a different controller. Only
-	// package inventory sets it.
+	// IgnoredAnnotations lists ingress-nginx annotations that have no effect, because a different controller serves the
+	// Ingress. Only package inventory sets it.
 	IgnoredAnnotations []string
 
 	policy     *RoutePolicy           // nil means DefaultRoutePolicy
 	protection *UnsupportedProtection // nil if there is none
-	Canary     *Canary                // a canary takes a share of another Ingress's requests, and has no routes itself
+	Canary     *Canary                // nil unless the Ingress is a canary for another Ingress
 	Server     ServerSettings
 	Overrides  IngressOverrides
 	// UseRegex is true if the paths are regular expressions. ingress-nginx then treats all paths of the same hosts as
@@ -54,16 +55,16 @@ type Ingress struct {
 	// HasNginxOrgAnnotations is true if the Ingress has annotations of the nginx.org controller, whose class is often also
 	// named nginx. Only package inventory sets it.
 	HasNginxOrgAnnotations bool
-	// Final prevents package source from parsing Raw again. Only package inventory sets it.
+	// Final stops package source from parsing the annotations again, which would undo edits by package inventory.
 	Final bool
 
 	Served           bool // minato serves the class; other classes belong to other controllers
 	AllowTargetPorts bool // a backend may name the targetPort of its Service, as in ingress-nginx
-	// TakenOver is true if minato has taken the class over from ingress-nginx. The Ingress then keeps two behaviors that
-	// users rely on: the redirect from "/path" to "/path/", and the Strict-Transport-Security header.
+	// TakenOver is true if minato serves the class in place of ingress-nginx. Like ingress-nginx, minato then redirects
+	// "/path" to "/path/", and sends the Strict-Transport-Security header.
 	TakenOver bool
-	// FromOtherController is true if the class was taken over from a controller other than ingress-nginx. Paths then do
-	// not follow the rules of ingress-nginx.
+	// FromOtherController is true if minato serves the class in place of a controller other than ingress-nginx. The path
+	// matching rules of ingress-nginx then do not apply.
 	FromOtherController bool
 	// SharesHosts is true if the Ingress may also use hosts that belong to other namespaces.
 	SharesHosts bool
@@ -71,8 +72,8 @@ type Ingress struct {
 	NoExternalNames bool
 }
 
-// Policy returns the route policy for all paths of the Ingress. The caller must not modify it, because copies of the
-// Ingress share it, and all Ingresses share the default policy.
+// Policy returns the route policy for all paths of the Ingress. The caller must not modify it, because other Ingresses
+// may share it.
 func (i *Ingress) Policy() *RoutePolicy { return cmp.Or(i.policy, DefaultRoutePolicy) }
 
 // SetPolicy replaces the route policy. A zero policy is not stored, so that the shared default is used.
@@ -103,7 +104,8 @@ func (i *Ingress) SetProtection(p UnsupportedProtection) {
 	}
 }
 
-// EditProtection replaces the unsupported protection with a copy, and returns the copy for modification.
+// EditProtection returns the Ingress's UnsupportedProtection for modification. It copies the value first, because
+// copies of the Ingress may share it.
 func (i *Ingress) EditProtection() *UnsupportedProtection {
 	p := i.Protection()
 	p.Annotations = slices.Clone(p.Annotations)
@@ -112,19 +114,20 @@ func (i *Ingress) EditProtection() *UnsupportedProtection {
 	return i.protection
 }
 
-// FailClosed records an annotation that restricts access and that minato cannot enforce, so that the Ingress receives
-// no requests. The text may include the reason.
+// FailClosed blocks all requests to the Ingress, because minato cannot enforce the access restriction in the given
+// annotation. annotation may also include the reason.
 func (i *Ingress) FailClosed(annotation string) {
 	p := i.EditProtection()
 	p.Annotations = append(p.Annotations, annotation)
 }
 
-// RawIngress holds the parts of an Ingress that package source parses again once it knows the class.
+// RawIngress holds an Ingress as it was before its annotations were applied, so that they can be applied again once the
+// settings of its class are known.
 type RawIngress struct {
 	Annotations map[string]string
-	Rules       []IngressRule // without server aliases
-	TLS         []IngressTLS  // without server aliases
-	Findings    Findings      // only the findings about the spec
+	Rules       []IngressRule // without the hosts that the server-alias annotation adds
+	TLS         []IngressTLS  // without the hosts that the server-alias annotation adds
+	Findings    Findings      // warnings about the spec, but not about annotations
 }
 
 // IngressClass is an IngressClass of any controller.
@@ -140,8 +143,8 @@ type ServerSettings struct {
 	Snippet            *Snippet // may be nil
 }
 
-// AliasedHost returns the host to which the server aliases of the Ingress apply. ingress-nginx adds the aliases to all
-// hosts of the Ingress, but nginx keeps them only for the first server in its configuration.
+// AliasedHost returns the host for which the names in the server-alias annotation are aliases. If the Ingress has
+// several hosts, nginx uses the first one in the order of CompareServerNames.
 func (i *Ingress) AliasedHost() (host string) {
 	found := false
 	for _, rule := range i.Rules {
@@ -162,11 +165,11 @@ func CompareServerNames(a, b string) int { return strings.Compare(cmp.Or(a, "_")
 // UnsupportedProtection lists the access restrictions that an Ingress requests but minato cannot enforce. Such an
 // Ingress fails closed: it must receive no requests at all, because they would reach the backend unprotected.
 type UnsupportedProtection struct {
-	Annotations []string // the unsupported annotations, each with a reason if its value is the problem
+	Annotations []string // the unsupported annotations; an entry may include a reason
 	CoversHosts bool     // the restriction applies to all paths of the hosts, not only to this Ingress's paths
-	// ConfigMapReasons lists the unsupported settings in the ConfigMap of a class that was taken over, each with advice.
+	// ConfigMapReasons describes the unsupported settings in the ConfigMap of ingress-nginx, and how to fix each.
 	ConfigMapReasons []string
-	From             *IngressName // the Ingress with the annotations, if they block the paths of another Ingress
+	From             *IngressName // set if the annotations are on another Ingress with the same host
 }
 
 // IsRequested reports whether there is any restriction that minato cannot enforce.
@@ -215,20 +218,20 @@ func (r HTTPSRedirect) String() string { return [...]string{"tls-hosts", "never"
 type IngressRule struct {
 	Host       string // lower case
 	Paths      []IngressPath
-	Alias      bool   // Host is an alias of Ingress.AliasedHost, unless an Ingress has a real rule for it
-	RedirectTo string // if set, requests are redirected to this host; only with Alias
+	Alias      bool   // Host is an alias of Ingress.AliasedHost; explicit rules for Host win
+	RedirectTo string // aliases only: redirect requests to this host
 }
 
 // PathType says how a path is matched.
 type PathType uint8
 
-// The path types. ImplementationSpecific becomes PathStringPrefix, and package route/ingress decides how each class
-// interprets it.
+// The path types. The API's ImplementationSpecific is stored as PathStringPrefix; its exact meaning depends on the
+// class, and is decided in package route/ingress.
 const (
 	PathPrefix       PathType = iota // matches whole path segments
 	PathStringPrefix                 // matches any string prefix: "/foo" also matches "/foobar"
 	PathExact
-	PathRegex // never set on an IngressPath: either all paths of a host are regular expressions, or none
+	PathRegex // not used in IngressPath, where Ingress.UseRegex decides for the whole host
 )
 
 func (t PathType) String() string { return [...]string{"prefix", "start", "exact", "regex"}[t] }
@@ -265,8 +268,8 @@ type IngressTLS struct {
 	Hosts       []string // lower case; empty means the hosts of the rules
 	Secret      string   // in the Ingress's namespace; empty selects the default certificate
 	Certificate *Certificate
-	// LookupByName is true if no Secret of type kubernetes.io/tls has this name. A Secret of another type is then looked
-	// up by name.
+	// LookupByName is true if Secret is not among the Secrets of type kubernetes.io/tls. It may have another type, so it
+	// must be fetched separately.
 	LookupByName bool
 }
 
@@ -275,11 +278,11 @@ type IngressPolicy struct {
 	// TakeOverClass is a comma-separated list of classes that minato serves although they belong to another controller or
 	// no longer exist. It is meant for clusters that migrate from ingress-nginx.
 	TakeOverClass string `json:"takeOverClass,omitempty"`
-	// TakeOverConfigMap lists the ConfigMaps of the replaced controllers; see ClassConfigMap. If it is empty, minato
-	// searches for them.
+	// TakeOverConfigMap lists the ConfigMaps of the ingress-nginx controllers that minato replaces, as
+	// [CLASS=]NAMESPACE/NAME. If it is empty, minato searches for them.
 	TakeOverConfigMap string `json:"takeOverConfigMap,omitempty"`
-	// TakeOverFlags holds the flags of the replaced controllers. TakeOverDefaults holds values for keys that their
-	// ConfigMaps do not set. Both have one setting per line; see ClassFlags and ClassDefaults.
+	// TakeOverFlags holds the command-line flags of the ingress-nginx controllers that minato replaces. TakeOverDefaults
+	// holds default values for the keys in their ConfigMaps. Both have one setting per line.
 	TakeOverFlags    string `json:"takeOverFlags,omitempty"`
 	TakeOverDefaults string `json:"takeOverDefaults,omitempty"`
 	// ShareHosts lets Ingresses of several namespaces use the same host. Without it, a host belongs to one namespace.
@@ -320,7 +323,7 @@ func (c *Certificate) Covers(host string) bool {
 	})
 }
 
-// PrivateKey hides a key from printing and from reflection-based comparison. The zero value holds no key.
+// PrivateKey wraps a key in a closure, so that fmt and test diffs cannot print it. The zero value holds no key.
 type PrivateKey struct{ reveal func() crypto.PrivateKey }
 
 // HidePrivateKey wraps key in a PrivateKey.
@@ -363,8 +366,8 @@ func (e *Editor) DeleteIngress(n IngressName) { e.snapshot.ingresses = e.snapsho
 // SetIngressesSynced records that Ingresses, classes and certificates have been read at least once.
 func (e *Editor) SetIngressesSynced() { e.snapshot.IngressesSynced = true }
 
-// SetDefaultCertificate sets the certificate for hosts without one of their own. If c is nil, problem says why, or is
-// empty if no default certificate is configured.
+// SetDefaultCertificate sets the certificate for hosts without one of their own. If the configured certificate is
+// unusable, c is nil and problem gives the reason.
 func (e *Editor) SetDefaultCertificate(c *Certificate, problem string) {
 	e.snapshot.DefaultCertificate = c
 	e.snapshot.DefaultCertificateProblem = problem

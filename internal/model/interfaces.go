@@ -12,19 +12,18 @@ type LANInterface struct {
 	Networks []netip.Prefix `json:"networks,omitempty"`
 }
 
-// LANInterfaces lists the interfaces of one node. The list is immutable, so equal pointers imply equal content.
+// LANInterfaces lists the interfaces of one node. It is immutable, so callers can detect changes by comparing pointers.
 type LANInterfaces []LANInterface
 
-// DownInterface checks whether all interfaces on which the node could announce addr are down. If so, it returns the
-// name of one of them, and otherwise "". allowed lists the interfaces that the L2Advertisements name, and nil allows
-// all. l may be nil.
+// DownInterface returns the name of an interface that is down, if that leaves the node without a way to announce addr.
+// Otherwise it returns "". Only the interfaces in allowed are considered, or all if allowed is nil. l may be nil.
 func (l *LANInterfaces) DownInterface(addr netip.Addr, allowed []string) (name string) {
 	if l == nil {
 		return ""
 	}
 
-	// The candidates are the allowed interfaces whose network contains addr. If there are none, every interface in allowed
-	// is a candidate, for example a VLAN without an address.
+	// Prefer the allowed interfaces whose subnet contains addr. If there are none, consider all that allowed names
+	// explicitly, such as a VLAN without an address.
 	isListed := func(iface LANInterface) bool { return slices.Contains(allowed, iface.Name) }
 	canAnnounce := func(iface LANInterface) bool {
 		return (allowed == nil || isListed(iface)) && PrefixesContain(iface.Networks, addr)

@@ -12,8 +12,8 @@ import (
 // kube-proxy's iptables mode. A zero field is unset.
 type KubeProxySettings struct {
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
-	// DetectLocal must be set when the settings come from kube-proxy, whose default is LocalByClusterCIDR. If neither
-	// DetectLocal nor ClusterCIDRs is set, nothing is known about the cluster; see Node.PodTrafficSources.
+	// DetectLocal says how to recognize traffic from pods. Code that reads kube-proxy's configuration must always set it,
+	// by default to LocalByClusterCIDR. If both it and ClusterCIDRs are empty, the Node's pod CIDRs are used.
 	DetectLocal     DetectLocalMode   `json:"detectLocalMode,omitempty"`
 	BridgeInterface string            `json:"podBridgeInterface,omitempty"`
 	InterfacePrefix string            `json:"podInterfaceNamePrefix,omitempty"`
@@ -44,8 +44,8 @@ func ParseDetectLocalMode(s string) (DetectLocalMode, error) {
 		LocalByBridge, LocalByInterfacePrefix)
 }
 
-// NodePortAddresses says which of a machine's addresses serve NodePorts. If an IP family has no range, all its
-// addresses serve them.
+// NodePortAddresses says on which of a node's addresses NodePorts are open. If it has no range for an IP family, they
+// are open on all addresses of that family.
 type NodePortAddresses struct {
 	Primary bool           `json:"primary,omitempty"` // include the Node's first address of each family
 	Ranges  []netip.Prefix `json:"ranges,omitempty"`
@@ -75,7 +75,7 @@ func ParseNodePortAddresses(values []string) (NodePortAddresses, error) {
 	return addrs, nil
 }
 
-// IncludesLoopback reports whether one of the ranges is a loopback range. A range of all addresses does not count.
+// IncludesLoopback reports whether one of the ranges is a loopback range. 0.0.0.0/0 and ::/0 do not count.
 func (a NodePortAddresses) IncludesLoopback() bool {
 	return slices.ContainsFunc(a.Ranges, func(p netip.Prefix) bool { return p.Addr().IsLoopback() })
 }
@@ -159,9 +159,11 @@ func (s *KubeProxySettings) hasLocalDetection() bool {
 	return s.DetectLocal != "" || len(s.ClusterCIDRs) > 0
 }
 
-// MasqueradesClusterIPs reports whether the node masquerades connections from the given scope to the ClusterIPs of an
-// IP family. Clients other than pods need this, because replies might otherwise bypass the node. A node that cannot
-// reliably recognize pods masquerades nothing, because NetworkPolicies need the pods' source addresses.
+// MasqueradesClusterIPs reports whether the node masquerades connections to ClusterIPs of the given IP family, for
+// clients in the given scope.
+//
+// Clients other than pods are masqueraded, so that the replies return through this node. If the node cannot tell which
+// clients are pods, it masquerades none, because NetworkPolicies must see the pods' own addresses.
 func (n *Node) MasqueradesClusterIPs(ipv6 bool, scope Scope) bool {
 	settings := n.KubeProxy
 	switch {
@@ -174,7 +176,7 @@ func (n *Node) MasqueradesClusterIPs(ipv6 bool, scope Scope) bool {
 		return false // the node cannot tell pods from other clients
 	}
 
-	// Pods are recognized by interface in both IP families, but by address only in a family that has a range.
+	// The node can recognize pods by their interface, or by a pod range of this IP family.
 	ranges, interfaces := n.PodTrafficSources()
 	if interfaces != (InterfaceMatcher{}) {
 		return true

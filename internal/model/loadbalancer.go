@@ -18,9 +18,9 @@ type StatusAuthor uint8
 
 // The controllers that can write a load balancer status.
 const (
-	AuthorMinato  StatusAuthor = iota // also used for an empty status
-	AuthorMetalLB                     // minato replaces this controller
-	AuthorCloud                       // a cloud controller, or any other that runs its own machines in front of the nodes
+	AuthorMinato StatusAuthor = iota // also used for an empty status
+	AuthorMetalLB
+	AuthorCloud // a controller with external load balancers, as in a cloud
 	AuthorUnknown
 )
 
@@ -44,8 +44,8 @@ func (l *LoadBalancing) HasForeignStatus(svc *Service) bool {
 	case l == nil || author == AuthorMinato:
 		return false
 	case len(l.Pools) == 0:
-		// minato has no pools, so the address is foreign. The exception is an address from MetalLB while the configuration is
-		// invalid, because it may come from the rejected pool.
+		// Without pools, minato cannot have assigned the address. But if the pools are only missing because the configuration
+		// is invalid, an address from MetalLB may still be in one of them.
 		return l.Problem == "" || author != AuthorMetalLB
 	case svc.LoadBalancer.Class != "": // the Service explicitly asks for minato
 		return false
@@ -55,7 +55,7 @@ func (l *LoadBalancing) HasForeignStatus(svc *Service) bool {
 		return false // minato replaces the only MetalLB, and inherits its addresses
 	}
 
-	// In all other cases, the status is minato's if one of its addresses is in a pool.
+	// Otherwise the status is foreign unless one of its addresses is in a pool of minato.
 	isInPool := func(addr netip.Addr) bool { return l.PoolByAddr(addr) != nil }
 	return !slices.ContainsFunc(svc.LoadBalancerAddrs, isInPool)
 }

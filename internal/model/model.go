@@ -41,12 +41,12 @@ const (
 	// HostDNSName is the name under which the cluster DNS of `minato up` resolves the user's machine.
 	HostDNSName = "host.minato.internal"
 
-	// HostAddressesAnnotation is set on DNSService, and lists the addresses of HostDNSName in JSON. It is for clients
-	// that can only reach the Kubernetes API.
+	// HostAddressesAnnotation is set on DNSService, and lists the addresses of HostDNSName in JSON. It lets tools learn
+	// these addresses from the Kubernetes API, without querying DNS.
 	HostAddressesAnnotation = "minato.io/host-addresses"
 )
 
-// DNSService selects its pods by this label, whichever DNS server they run.
+// The label by which DNSService selects the DNS pods, whether they run CoreDNS or minato.
 const (
 	DNSLabel      = "k8s-app"
 	DNSLabelValue = "kube-dns"
@@ -148,7 +148,7 @@ func (k FrontendKind) IsExternal() bool { return k != ClusterIP }
 // ServiceType is the spec.type of a Service.
 type ServiceType uint8
 
-// The types of Service. Each type includes the one before it, except ExternalName, which is separate.
+// The values of a Service's spec.type.
 const (
 	TypeClusterIP ServiceType = iota
 	TypeNodePort
@@ -170,17 +170,17 @@ type Port struct {
 	AppProtocol string
 }
 
-// Frontend is an address and port at which a Service accepts traffic. A NodePort frontend has the unspecified address
-// of its IP family, and accepts traffic at every address of that family in Node.NodePortAddrs.
+// Frontend is an address and port at which a Service accepts traffic. A NodePort frontend has the address 0.0.0.0 or
+// ::, which stands for all of the node's NodePort addresses in that IP family.
 type Frontend struct {
 	Addr     netip.AddrPort
 	Protocol Protocol
 	Kind     FrontendKind
 	PortName string // name of the Service port; links the frontend to its backends
-	// SharedWithHost is true if a node, the machine that hosts the nodes, or the API server also uses this load balancer
-	// address. Ports that the Service does not define then belong to that machine.
+	// SharedWithHost is true if this load balancer IP is also the address of a node, of the machine that hosts the nodes,
+	// or of the API server. Traffic to its other ports must then still reach that machine.
 	SharedWithHost bool
-	// Foreign is true if another load balancer assigned this address, and may use its other ports.
+	// Foreign is true if another load balancer assigned this IP. That load balancer may use the IP's other ports.
 	Foreign bool
 }
 
@@ -193,14 +193,15 @@ type Backend struct {
 	Hostname                    string // DNS label below the Service's name; may be empty
 	Pod                         string // "namespace/name" of the backing pod; may be empty
 	NodeName, Zone              string
-	// Hints is nil if the endpoint has no topology hints. Most have none, and the pointer makes them a third smaller.
+	// Hints is nil if the endpoint has no topology hints, which is the usual case. Using a pointer makes Backend a third
+	// smaller.
 	Hints *Hints
 }
 
 // Hints are the topology hints that the EndpointSlice controller sets on an endpoint (KEP-2433, KEP-4444).
 type Hints struct{ Zones, Nodes []string }
 
-// ForZones returns the zones that should use the backend.
+// ForZones returns the zones in the backend's topology hints.
 func (b *Backend) ForZones() []string {
 	if b.Hints == nil {
 		return nil
@@ -208,7 +209,7 @@ func (b *Backend) ForZones() []string {
 	return b.Hints.Zones
 }
 
-// ForNodes returns the nodes that should use the backend.
+// ForNodes returns the nodes in the backend's topology hints.
 func (b *Backend) ForNodes() []string {
 	if b.Hints == nil {
 		return nil
@@ -216,8 +217,8 @@ func (b *Backend) ForNodes() []string {
 	return b.Hints.Nodes
 }
 
-// BackendSlice is one EndpointSlice, the unit in which snapshots share backends. If one of a Service's 5,000 backends
-// changes, only its slice of at most 1,000 backends is replaced.
+// BackendSlice holds the backends of one EndpointSlice. Snapshots share unchanged slices, so a change to one endpoint
+// of a large Service copies only that endpoint's slice.
 type BackendSlice struct {
 	Name      string
 	ManagedBy string // label endpointslice.kubernetes.io/managed-by; empty if written by hand
@@ -226,7 +227,7 @@ type BackendSlice struct {
 	// TriggeredAt is the time of the event that caused the newest change (annotation
 	// endpoints.kubernetes.io/last-change-trigger-time); zero if unknown.
 	TriggeredAt time.Time
-	// Shares is the raw value of the annotation minato.io/shares. It is usually empty.
+	// Shares is the unparsed annotation minato.io/shares, from which Service.Shares is built. It is usually empty.
 	Shares string
 }
 
@@ -236,8 +237,8 @@ const (
 	MirroringController = "endpointslicemirroring-controller.k8s.io" // mirrors the Endpoints of a selectorless Service
 )
 
-// ManagedByEndpointsReader is the BackendSlice.ManagedBy of a slice that minato converted from an Endpoints object. The
-// value never appears in the API.
+// ManagedByEndpointsReader marks a BackendSlice that minato built from an Endpoints object instead of an EndpointSlice.
+// The value never appears in the API.
 const ManagedByEndpointsReader = "minato.io/read-from-endpoints"
 
 // Service is one Service with its backends. It is immutable once it is in a Snapshot.
@@ -245,8 +246,8 @@ type Service struct {
 	Name     ServiceName
 	Type     ServiceType
 	Headless bool // clusterIP None
-	// Proxied is false for Services that the dataplane ignores: headless, ExternalName, or with the label
-	// service-proxy-name. DNS serves all of them.
+	// Proxied is true if the dataplane handles the Service. It is false for headless and ExternalName Services, and for
+	// those with the service-proxy-name label. DNS serves a Service either way.
 	Proxied               bool
 	InternalTrafficPolicy TrafficPolicy
 	ExternalTrafficPolicy TrafficPolicy
@@ -264,25 +265,26 @@ type Service struct {
 	HasKongPlugins      bool // KongPluginsAnnotation is set
 	PublishNotReady     bool
 	PreferSameNode      bool      // from trafficDistribution; orders the DNS answers of headless Services
-	PreferSameZone      bool      // like PreferSameNode, but for the zone
+	PreferSameZone      bool      // from trafficDistribution; orders the DNS answers of headless Services
 	Created             time.Time // decides conflicts: the older Service wins
 	LoadBalancer        AddressRequest
 	LoadBalancerAddrs   []netip.Addr // the IPs in status.loadBalancer.ingress
 	LoadBalancerHosts   []string     // the hostnames in status.loadBalancer.ingress
-	GatewayUID          string       // UID of the owning Gateway, see GatewayService; usually empty
-	Findings            Findings     // user-facing warnings about fields that package source could not use
+	GatewayUID          string       // UID of the Gateway that this Service exposes; usually empty
+	Findings            Findings     // warnings for the user about invalid or ignored fields
 	// DrainTimeout is the value of DrainAnnotation, or nil if the annotation is not set.
 	DrainTimeout *time.Duration
-	// GatewayAnnotations holds all annotations of a Service that a Gateway owns, so that the leader can reconcile them
-	// with the Gateway. It is nil for other Services.
+	// GatewayAnnotations holds all annotations of the Service if it exposes a Gateway, and is nil otherwise. The leader
+	// compares them with the annotations that the Gateway requests.
 	GatewayAnnotations map[string]string
-	// DeadNodes lists, sorted, the nodes that miss heartbeats and have endpoints of this Service or of its shares. See
-	// Snapshot.WithDeadNodes.
+	// DeadNodes lists the nodes that miss heartbeats and host a ready endpoint of this Service, or of a Service in Shares.
+	// It is sorted, and set by Snapshot.WithDeadNodes.
 	DeadNodes []string
-	// Shares maps a port name to the other Services whose endpoints get that port's traffic. It is usually nil.
+	// Shares lists, by port name, the weighted Services to which a TCPRoute or UDPRoute forwards that port. It is usually
+	// nil.
 	Shares map[string][]ServiceShare
-	// ShadowingFrontends lists the frontends on node addresses that take precedence over this Service's NodePorts. It is
-	// usually nil.
+	// ShadowingFrontends lists other frontends that use a node's address with one of this Service's NodePort numbers, and
+	// get that traffic instead. It is usually nil.
 	ShadowingFrontends []Frontend
 }
 
@@ -344,13 +346,14 @@ func (s *Service) HasReadyBackend() bool {
 	return false
 }
 
-// Conflict is a frontend that a Service loses because another Service, or the cluster itself, uses the address.
+// Conflict records that a Service cannot use an address and port, because another Service or the cluster itself uses
+// them.
 type Conflict struct {
 	Addr      netip.AddrPort
 	Protocol  Protocol
 	Winner    ServiceName
-	ClusterIP bool   // the address is the winner's ClusterIP, which takes precedence over age
-	Allocated bool   // the address is allocated to the winner's load balancer, which also takes precedence over age
+	ClusterIP bool   // Winner wins, regardless of age, because Addr is its ClusterIP
+	Allocated bool   // Winner wins, regardless of age, because Addr is its allocated load balancer IP
 	System    string // the cluster component that uses the address; Winner is then empty
 	Loser     ServiceName
 }

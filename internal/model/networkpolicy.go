@@ -13,12 +13,13 @@ type NetworkPolicy struct {
 	Ingress, Egress           bool // the directions in which the policy isolates its pods
 	IngressRules, EgressRules []PolicyRule
 
-	// The remaining fields are for third-party policies, which only explain reads. Such a policy has one direction.
+	// The remaining fields are only for other kinds of policies, such as Cilium's, which `minato explain` reads. Each such
+	// policy sets either Ingress or Egress, not both.
 	Kind             string            // empty for a Kubernetes NetworkPolicy
 	Field            string            // path of the selector in the object, such as "specs[1].endpointSelector"
-	Namespaces       Selector          // selects the pods' namespaces; an empty Namespace means all namespaces
-	NonIsolating     bool              // the rules apply, but the policy isolates no pods
-	UnsupportedRules []UnsupportedRule // these may override the other rules
+	Namespaces       Selector          // restricts the namespaces in which pods are selected
+	NonIsolating     bool              // the policy adds allow rules, but causes no default deny
+	UnsupportedRules []UnsupportedRule // rules that minato cannot evaluate
 }
 
 // Ref returns a reference to the API object that defines the policy.
@@ -40,17 +41,17 @@ type UnsupportedRule struct {
 type PolicyRule struct {
 	Peers []PolicyPeer
 	Ports []PolicyPort
-	// Implied is true if minato derived the rule from one that the user wrote; see netpol.ProxyListeners.
+	// Implied is true if the user did not write the rule; netpol.ProxyListeners.Expand added it.
 	Implied bool
 	// Partial is true if the rule allows only some requests on a matching connection, like Cilium's HTTP rules.
 	Partial bool
-	// ProxiesDNS is true if Cilium inspects the DNS queries that match the rule. It needs their answers for peers with an
-	// FQDN.
+	// ProxiesDNS is true if Cilium inspects the DNS queries that match the rule. Cilium's toFQDNs rules work only for
+	// names that it has seen in this way.
 	ProxiesDNS bool
 }
 
-// PolicyPeer is the source or destination in a PolicyRule. It is an ipBlock if CIDR is valid. Without a CIDR and an
-// Entity, it selects pods.
+// PolicyPeer is the source or destination in a PolicyRule. It is an ipBlock if CIDR is set, a Cilium entity if only
+// Entity is set, and otherwise a pod selector.
 type PolicyPeer struct {
 	Pods       Selector
 	Namespaces *Selector // nil means the policy's own namespace
@@ -63,8 +64,7 @@ type PolicyPeer struct {
 // Entity is a class of peers in a Cilium policy, such as "world" or "host".
 type Entity string
 
-// The entities that Cilium defines, followed by three that minato adds. The values of those three are shown to the
-// user.
+// The entities that Cilium defines. The last three are minato's own, and their values are phrases for `minato explain`.
 const (
 	EntityAll         Entity = "all"
 	EntityWorld       Entity = "world"

@@ -16,21 +16,21 @@ type Node struct {
 	// assigned to any interface.
 	ExternalAddrs []netip.Addr   `json:"External"`
 	PodCIDRs      []netip.Prefix `json:"PodCIDRs"`
-	// NodePorts are the address ranges that serve NodePorts. If an IP family has no range, all its addresses serve them
-	// (k8s.io/kubernetes/pkg/proxy/util/nodeport_addresses.go).
+	// NodePorts lists the address ranges in which NodePorts are open. As in kube-proxy, an IP family without a range has
+	// them open on all addresses.
 	NodePorts []netip.Prefix `json:"NodePorts"`
-	// KubeProxy holds kube-proxy's settings, which override NodePorts. It is set only in Snapshot.Node, for the node on
-	// which minato-agent runs.
+	// KubeProxy holds kube-proxy's settings, which take precedence over the NodePorts field. Only minato-agent sets it,
+	// and only for its own node.
 	KubeProxy *KubeProxySettings `json:"Proxy"`
 	Zone      string             `json:"Zone"`
-	Labels    map[string]string  `json:"Labels"` // only the labels that advertisements and BGP peers select on
+	Labels    map[string]string  `json:"Labels"` // only the labels that load balancer selectors use
 	Ready     bool               `json:"Ready"`
 	// ReadyUnknown is true if the node has the condition Ready=Unknown, which means that its kubelet has stopped
 	// reporting.
 	ReadyUnknown bool `json:"Unknown"`
 	// NoLoadBalancers is true if the node has the label node.kubernetes.io/exclude-from-external-load-balancers.
 	NoLoadBalancers bool `json:"NoLoadBalancers"`
-	NoNetwork       bool `json:"NoNetwork"` // the condition NetworkUnavailable
+	NoNetwork       bool `json:"NoNetwork"` // the node has the condition NetworkUnavailable
 	// Terminating is true if the node is being deleted, or if the cluster autoscaler is about to delete it (taint
 	// ToBeDeletedByClusterAutoscaler). Existing connections continue, but load balancers should send new ones elsewhere
 	// (KEP-3836).
@@ -57,8 +57,8 @@ func (n *Node) NodePortAddrs(ipv6 bool) (addrs []netip.Addr) {
 	return addrs
 }
 
-// NodePortRanges returns the address ranges that serve NodePorts. If an IP family has no range, all its addresses serve
-// them.
+// NodePortRanges returns the address ranges in which NodePorts are open. An IP family without a range has them open on
+// all addresses.
 func (n *Node) NodePortRanges() []netip.Prefix {
 	if n.KubeProxy == nil {
 		return n.NodePorts
@@ -69,7 +69,7 @@ func (n *Node) NodePortRanges() []netip.Prefix {
 
 	ranges := slices.Clone(n.KubeProxy.NodePorts.Ranges)
 	for _, primary := range []netip.Addr{n.Addr(false), n.Addr(true)} {
-		// As in kube-proxy, a family without a primary address serves NodePorts at all addresses.
+		// If the node has no address in this family, add no range. As in kube-proxy, that opens NodePorts on all addresses.
 		if primary.IsValid() {
 			ranges = append(ranges, netip.PrefixFrom(primary, primary.BitLen()))
 		}
@@ -113,10 +113,10 @@ func (n *Node) IsLocal(addr netip.Addr) bool {
 type Peer struct {
 	NodeName    string
 	State       PeerState
-	Interfaces  *LANInterfaces // nil unless an interface is down and all agents know it
-	SupportsDSR bool           // the node has the rules for direct server return, or installs them on demand
-	// ElectionV2 is true if the agent implements the election rules for shared addresses and for announcers without a
-	// local pod.
+	Interfaces  *LANInterfaces // normally nil; set once all agents know that an interface is down
+	SupportsDSR bool           // other nodes may forward direct server return traffic to this node
+	// ElectionV2 is true if the agent supports the second version of the election of announcing nodes. That version adds
+	// rules for shared IPs, and for nodes without a local pod.
 	ElectionV2 bool
 	// SeenAllPeers is true if the agent has received heartbeats from every other agent, and all running agents support
 	// ElectionV2.
@@ -132,5 +132,5 @@ const (
 	PeerNew                          // heartbeats have started only recently
 	PeerPartitioned                  // the agent gets no heartbeats from most other agents
 	PeerDead                         // heartbeats have stopped
-	PeerStopped                      // only the agent is down: its node reports that, or stays Ready without heartbeats
+	PeerStopped                      // the agent is down, but its node is still running
 )

@@ -5,19 +5,19 @@ import (
 	"strings"
 )
 
-// Parameters marks a ProxyConfig that was read from the parameters of a Gateway or of one of minato's own
-// IngressClasses. Such a ProxyConfig has only the settings that its keys set, and none of the implicit behavior of
-// ingress-nginx.
+// Parameters holds the settings that exist only in the parameters of a Gateway or of one of minato's own
+// IngressClasses. A ProxyConfig with Parameters gets none of the default behavior of ingress-nginx.
 type Parameters struct {
 	Keys            []string // the accepted parameters as "key=value", sorted
-	BackendTimeouts Upstream // default timeouts for routes and Ingresses; the other fields are unused
+	BackendTimeouts Upstream // only its timeouts are set; routes and Ingresses can override them
 	HTTP3           bool
-	Internal        bool // see InternalParameter
+	Internal        bool // the Gateway gets only a ClusterIP, and no load balancer
 }
 
-// InternalParameter is the parameter that gives a Gateway only a ClusterIP. Its name starts with "block-" because older
-// releases reject all such keys. An older leader therefore stops serving the Gateway instead of exposing it through a
-// load balancer.
+// InternalParameter is the parameter that gives a Gateway only a ClusterIP.
+//
+// Older releases do not know it, but they reject any parameter that starts with "block-". The name thus makes them stop
+// serving the Gateway, instead of exposing it through a load balancer.
 const InternalParameter = "block-external-access"
 
 // IsInternal reports whether the Gateway's parameters request only a ClusterIP. g may be nil.
@@ -25,13 +25,13 @@ func (g *Gateway) IsInternal() bool {
 	return g != nil && g.Parameters != nil && g.Parameters.Parameters != nil && g.Parameters.Parameters.Internal
 }
 
-// IsInternalGatewayService reports whether s is a ClusterIP Service that belongs to a Gateway. Unlike
-// Gateway.IsInternal, it also works while the parameters cannot be read. s may be nil.
+// IsInternalGatewayService reports whether s is a ClusterIP Service that belongs to a Gateway. It does not need the
+// Gateway's parameters, which may be unreadable. s may be nil.
 func (s *Service) IsInternalGatewayService() bool {
 	return s != nil && s.GatewayUID != "" && s.Type == TypeClusterIP
 }
 
-// IsTakenOver reports whether c belongs to a class that was taken over from ingress-nginx. c may be nil.
+// IsTakenOver reports whether c holds the settings of an ingress-nginx controller that minato replaces. c may be nil.
 func (c *ProxyConfig) IsTakenOver() bool { return c != nil && c.Parameters == nil }
 
 // HTTP3Enabled reports whether the parameters enable HTTP/3. c may be nil.
@@ -47,8 +47,7 @@ func (c *ProxyConfig) ParameterKeys() []string {
 	return c.Parameters.Keys
 }
 
-// ParameterSummary formats the accepted parameters, with a leading space, for appending to a line. It returns "" if
-// there are none.
+// ParameterSummary returns text such as " parameters={a=1; b=2}", or "" if there are no parameters.
 func (c *ProxyConfig) ParameterSummary() string {
 	if len(c.ParameterKeys()) == 0 {
 		return ""
@@ -72,12 +71,12 @@ func (u Upstream) WithDefaultTimeouts(defaults Upstream) Upstream {
 	return u
 }
 
-// ProxyConfig returns the settings of the Ingress's class. It returns nil unless the class was taken over or has
-// parameters.
+// ProxyConfig returns the settings of the Ingress's class, from ingress-nginx or from the class's parameters. It
+// returns nil if there are neither.
 func (i *Ingress) ProxyConfig() *ProxyConfig { return cmp.Or(i.TakenOverConfig, i.Parameters) }
 
-// SharedAddressParameters returns the parameters of the IngressClass that controls the connection settings at the
-// shared address, or nil if there are none.
+// SharedAddressParameters returns the IngressClass parameters that apply to connections to the proxy's main address, or
+// nil if there are none.
 func (s *Snapshot) SharedAddressParameters() *ProxyConfig {
 	for _, c := range s.ClassParameters {
 		if c.Placement == AtExclusiveAddress {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Pod holds the parts of a pod that matter for connections to and from it. Snapshots contain pods only as backends; a
-// Pod is read from the API on demand.
+// Pod holds the parts of a pod that matter for connections to and from it. It is read from the API on demand, and is
+// not part of a Snapshot.
 type Pod struct {
 	Namespace, Name string
 	Addr            netip.Addr // invalid until the pod gets an IP
@@ -32,8 +32,8 @@ type Pod struct {
 	// HTTPProxy, HTTPSProxy and NoProxy are the containers' environment variables http_proxy, https_proxy and no_proxy, in
 	// upper or lower case. NoProxy is "*" if its value is unknown.
 	HTTPProxy, HTTPSProxy, NoProxy string
-	// StockImage is the official image that the pod runs, such as "nginx". It is set only if nothing in the pod can change
-	// the image's default port.
+	// StockImage names a well-known image, such as "nginx", if the pod certainly listens on that image's default port. It
+	// is empty if the pod's settings might change the port.
 	StockImage string
 	// Probes lists the probes that connect to a port of the pod. If the pod is ready, a process listens on these ports.
 	Probes []PodProbe
@@ -125,7 +125,7 @@ func (s Socket) Accepts(dst netip.AddrPort, p Protocol) bool {
 type Sandbox struct {
 	ID    string
 	Pod   ObjectName
-	UID   string // the pod's UID; empty means whichever pod has the name now
+	UID   string // the pod's UID; if empty, any pod with this name matches
 	Addrs []netip.Addr
 }
 

@@ -82,19 +82,20 @@ func RangeFromPrefix(p netip.Prefix) AddrRange {
 // Pool is a set of addresses from which LoadBalancer Services get their IPs.
 type Pool struct {
 	Name string `json:"Name"`
-	// Ranges are in their configured form. No two ranges overlap, unless one belongs to a Replaced pool.
+	// Ranges holds the addresses as the user configured them. Ranges of different pools may overlap only if one of the
+	// pools is Replaced.
 	Ranges        []AddrRange `json:"Ranges"`
 	AutoAssign    bool        `json:"AutoAssign"`    // also allocate to Services that do not request this pool
 	AvoidBuggyIPs bool        `json:"AvoidBuggyIPs"` // never allocate addresses that end in .0 or .255
-	// Replaced is true if other pools have superseded this one. Services keep their addresses, but get no new ones from
-	// it.
+	// Replaced is true if a newer configuration has superseded this pool. Services keep the addresses that they have from
+	// it, but no new ones are allocated.
 	Replaced bool `json:"Replaced"`
 	// Namespaces and Services restrict which Services get addresses. A nil Namespaces allows all namespaces, and an empty
 	// one allows none.
 	Namespaces []string  `json:"Namespaces"`
 	Services   Selectors `json:"Services"`
-	// Advertised is true if Advertisements decides which nodes announce the addresses on the LAN. If it is false, every
-	// node may announce them.
+	// Advertised is true if only the nodes that Advertisements selects may announce the addresses on the LAN. If it is
+	// false, every node may.
 	Advertised     bool               `json:"Advertised"`
 	Advertisements []L2Advertisement  `json:"Advertisements"`
 	BGP            []BGPAdvertisement `json:"BGP"`
@@ -130,7 +131,7 @@ func (o ConfigObject) String() string { return o.Kind + " " + o.Name.String() }
 // ConfigNote is a warning about a ConfigObject, meant for the user who wrote the object.
 type ConfigNote struct {
 	Object ConfigObject `json:"Object"`
-	Reason string       `json:"Reason"` // one of the constants below
+	Reason string       `json:"Reason"` // for example InvalidConfig or NotServed
 	Text   string       `json:"Text"`
 }
 
@@ -187,7 +188,7 @@ type LoadBalancing struct {
 	Notes   []ConfigNote   `json:"Notes"`   // warnings about Objects, including the cause of Problem
 	// OtherLoadBalancer names another load balancer in the cluster that serves the same Services.
 	OtherLoadBalancer string `json:"Elsewhere"`
-	// TakenOverNodes lists the nodes whose BGP sessions have moved from that other load balancer to minato.
+	// TakenOverNodes lists the nodes whose BGP sessions have moved from OtherLoadBalancer to minato.
 	TakenOverNodes []string `json:"TakenOver"`
 	// HasPoolsInOtherNamespaces is true if other namespaces have pools, from which a MetalLB running there may allocate
 	// addresses.
@@ -199,8 +200,8 @@ type LoadBalancing struct {
 	Networks []netip.Prefix `json:"Networks"` // the networks of the nodes' interfaces, if known
 	// TakenAddrs maps each address in Networks that another machine uses to a description of that machine.
 	TakenAddrs map[netip.Addr]string `json:"Taken"`
-	// AllocatorNetworks holds the networks of the node that allocates addresses, for use when Networks is unknown. It may
-	// be nil.
+	// AllocatorNetworks is the fallback if Networks is unknown. It holds the networks of only one node: the one that
+	// allocates addresses. It may be nil.
 	AllocatorNetworks *NodeNetworks `json:"Links"`
 	// APIAddrs are addresses of the Kubernetes API, such as controlPlaneEndpoint. They are allocated only to a Service
 	// that requests them explicitly.
@@ -243,12 +244,12 @@ type AddressRequest struct {
 	Pool       string            // if set, the address must come from this pool
 	SharingKey string            // Services with the same key may share an address
 	PreferLast bool              // take the last free address of a pool instead of the first
-	// LastResort lets nodes that are excluded from load balancers announce the address while no other node has ready
-	// endpoints.
+	// LastResort lets a node with the exclude-from-external-load-balancers label announce the address, if no other node
+	// has ready endpoints.
 	LastResort         bool
 	StatusAuthor       StatusAuthor
 	Problem            string   // why the request is invalid; the Service then gets no address
-	IgnoredAnnotations Findings // annotations without effect; relevant only if minato serves the Service
+	IgnoredAnnotations Findings // warnings to show only if minato serves the Service
 }
 
 func (l *LoadBalancing) writeText(w io.Writer) {

@@ -5,20 +5,20 @@ import (
 	"regexp"
 )
 
-// ProxyConfig holds the class-wide settings of an ingress-nginx controller that minato has taken over, except those
-// that go into the RoutePolicy of each Ingress. It also carries the Parameters of minato's own classes and Gateways. It
-// is immutable, and all Ingresses of the class share it.
+// ProxyConfig holds the HTTP proxy's settings for a whole IngressClass or Gateway. They come either from the ConfigMap
+// and flags of an ingress-nginx controller that minato replaces, or from the parameters of one of minato's own classes
+// or Gateways. Settings for single routes are in RoutePolicy. A ProxyConfig is immutable.
 type ProxyConfig struct {
 	Class     string
 	ConfigMap ObjectName // zero if the controller has no ConfigMap
 	Flags     ControllerFlags
 
-	Parameters *Parameters // nil if the class was taken over
+	Parameters *Parameters // nil if the settings come from ingress-nginx
 
 	Placement      ClassPlacement
 	ClientTimeouts ClientTimeouts
 
-	// ReferencedConfigMaps lists the ConfigMaps that the keys and flags refer to.
+	// ReferencedConfigMaps lists the further ConfigMaps that these settings refer to, such as tcp-services.
 	ReferencedConfigMaps []ObjectName
 	// DefaultCertificate is read from the Secret in Flags.DefaultCertificate. It is nil if that is unset or unusable.
 	DefaultCertificate *Certificate
@@ -39,10 +39,10 @@ type ProxyConfig struct {
 	// FailClosedSettings lists the security settings that minato cannot enforce. If there are any, all requests get status
 	// 503.
 	FailClosedSettings []string
-	// NoAuthPrefixes and NoRedirectPrefixes are path prefixes whose rules skip authentication and the HTTPS redirect,
-	// respectively.
+	// Rules whose path starts with one of NoAuthPrefixes skip authentication. Those that start with one of
+	// NoRedirectPrefixes skip the HTTPS redirect.
 	NoAuthPrefixes, NoRedirectPrefixes []string
-	RedirectStatus                     int          // see RedirectCode
+	RedirectStatus                     int          // status of HTTPS redirects; 0 means 308
 	Compression                        *Compression // nil disables compression
 
 	Streams        []Stream // from tcp-services and udp-services, sorted by Stream.Compare
@@ -58,11 +58,11 @@ type ProxyConfig struct {
 type ControllerFlags struct {
 	DefaultCertificate       ObjectName  // names a Secret
 	DefaultBackend           ServiceName // serves error pages, and requests that match no rule
-	TCPServices, UDPServices ObjectName  // name ConfigMaps
+	TCPServices, UDPServices ObjectName  // the ConfigMaps that list TCP and UDP ports to forward
 	SSLPassthrough           bool
 	NoExternalNames          bool        // ExternalName Services cannot be backends
 	NoAnnotationValidation   bool        // annotations may contain any characters
-	PublishService           ServiceName // see ProxyConfig.PublishService
+	PublishService           ServiceName // its address goes into the status of Ingresses
 	PublishAddresses         []string
 	HealthPath               string // empty means /healthz
 
@@ -71,7 +71,7 @@ type ControllerFlags struct {
 	NoCatchAll        bool   // do not serve Ingresses that match every host
 	AnnotationsPrefix string // includes the slash; empty if the flag is not set
 
-	ControllerClass string // spec.controller of the controller's IngressClasses; empty means the default
+	ControllerClass string // --controller-class; empty means the default
 	Metrics         ControllerMetrics
 }
 
@@ -83,7 +83,8 @@ type ControllerMetrics struct {
 	Excluded                                []string
 }
 
-// TakenOverConfig returns the settings of the named class, or nil if the class is not taken over.
+// TakenOverConfig returns the ingress-nginx settings of the named IngressClass, or nil if the class is not in
+// --take-over-class.
 func (s *Snapshot) TakenOverConfig(class string) *ProxyConfig {
 	for _, c := range s.TakenOverConfigs {
 		if c.Class == class {
@@ -106,7 +107,7 @@ type HeaderDenyRule struct {
 	Pattern  *regexp.Regexp
 }
 
-// IngressOverrides holds the annotations of an Ingress that matter only in combination with its class's ProxyConfig.
+// IngressOverrides holds the annotations with which an Ingress changes how its class's security settings apply to it.
 type IngressOverrides struct {
 	NoGlobalAuth  bool
 	NoModSecurity bool

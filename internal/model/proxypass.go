@@ -18,7 +18,7 @@ type ProxyPass struct {
 	MaxBody   *int64 // nil inherits the limit of the enclosing block
 	// NoRedirect leaves the URLs in the server's redirects unchanged (proxy_redirect off).
 	NoRedirect   bool
-	BlockedCIDRs []netip.Prefix // configured for the whole class
+	BlockedCIDRs []netip.Prefix // denied clients, from the ConfigMap key block-cidrs
 	Raw          string
 }
 
@@ -30,7 +30,8 @@ func (p *ProxyPass) Origin() string {
 	return "http://" + p.Authority
 }
 
-// SubFilter holds nginx's sub_filter directives and their options. A block inherits each field that it leaves empty.
+// SubFilter holds nginx's sub_filter directives, which replace text in response bodies. Empty fields are inherited from
+// the enclosing nginx block.
 type SubFilter struct {
 	Pairs              []SubFilterPair
 	Types              []string // lower-case media types, or "*"; empty means text/html

@@ -2,9 +2,9 @@ package model
 
 import "cmp"
 
-// PublishService returns the ingress-nginx Service whose address appears in the status of the class's Ingresses, or the
-// zero name if it is unknown. Without --publish-service, it returns the name of the ConfigMap, because the official
-// manifests and charts use the same name for both.
+// PublishService returns the Service of ingress-nginx whose address goes into the status of Ingresses. If
+// --publish-service is not set, it assumes that the Service has the same name as the ConfigMap, as in the official
+// manifests and charts. The result is zero if neither is known.
 func (c *ProxyConfig) PublishService() ServiceName {
 	return cmp.Or(c.Flags.PublishService, c.ConfigMap)
 }

@@ -27,25 +27,25 @@ func (q QuarantinedObject) String() string {
 		q.Fallback)
 }
 
-// Planner plans a snapshot without applying it, and returns a Planner that continues from that snapshot. It has no side
-// effects, and its cost is proportional to the difference between the snapshots. It is used to find the objects that
-// make planning panic.
+// Planner computes the state for a snapshot without applying it, to find the objects that cause a panic. It has no side
+// effects. It returns a new Planner that remembers the snapshot, so that the next call only computes the difference.
 type Planner func(*Snapshot) Planner
 
-// PartKind is the kind of a SnapshotPart. The kinds are in dependency order.
+// PartKind is the kind of a SnapshotPart. A kind can depend only on those that are declared before it.
 type PartKind uint8
 
 // The kinds of SnapshotPart.
 const (
 	NodePart PartKind = iota
 	LoadBalancingPart
-	ServicePart // with its EndpointSlices
-	IngressPart // with everything that it refers to
+	ServicePart // a Service with its EndpointSlices
+	IngressPart // an Ingress with the objects that it refers to
 	DNSPart
 	GatewayPart // a Gateway with its ListenerSets, or a route
 )
 
-// SnapshotPart is the smallest piece of a snapshot that can stay at an earlier version while the others change.
+// SnapshotPart identifies a piece of a snapshot, such as one Service, that can be kept at an earlier version while the
+// rest is updated.
 type SnapshotPart struct {
 	Kind       PartKind
 	Name       ObjectName // zero for LoadBalancingPart and DNSPart, which exist only once

@@ -33,9 +33,9 @@ type RoutePolicy struct {
 	Host             Template      // Host header sent to the backend; empty keeps the client's
 	RequestHeaders   []Header
 	ResponseHeaders  []Header
-	HeadersConfigMap ObjectName // package source adds this ConfigMap's headers to ResponseHeaders; may be zero
+	HeadersConfigMap ObjectName // a ConfigMap with more ResponseHeaders; may be zero
 	Mirrors          []Mirror
-	Snippet          *Snippet // snippet directives that have no field of their own; may be nil
+	Snippet          *Snippet // the nginx directives that the other fields cannot express; may be nil
 
 	// DefaultBackend serves the error pages for the statuses in CustomErrors, and all requests while no backend is ready.
 	DefaultBackend IngressBackend
@@ -65,7 +65,7 @@ type StaticResponse struct {
 	Body     Template
 	// TrimSlash drops a trailing slash from the expanded Location.
 	TrimSlash          bool
-	AfterAccessControl bool // the response is a 404 that is sent only after the HTTPS redirect and access control
+	AfterAccessControl bool // send the response only after the HTTPS redirect and access control
 }
 
 // CORS configures cross-origin resource sharing: which other origins may read the responses in a browser.
@@ -114,8 +114,8 @@ type BasicAuth struct {
 	Passwords  Passwords // read from the Secret
 }
 
-// Passwords verifies user names and passwords, and hides them from printing and from reflection-based comparison. The
-// zero value rejects every user.
+// Passwords verifies user names and passwords. It keeps them in a closure, so that fmt and test diffs cannot print
+// them. The zero value rejects every user.
 type Passwords struct {
 	match func(user, password string) bool
 }
@@ -141,10 +141,10 @@ type ExternalAuth struct {
 	AlwaysSetCookie bool     // pass the auth server's cookies to the client even in error responses
 
 	Cache            *AuthCache // if nil, the auth server is called for every request
-	HeadersConfigMap ObjectName // package source adds this ConfigMap's headers to RequestHeaders; may be zero
+	HeadersConfigMap ObjectName // a ConfigMap with more RequestHeaders; may be zero
 
-	// Filter is set for the Gateway API's ExternalAuth filter, and nil for the auth-url annotation. With a Filter, all
-	// other fields except ResponseHeaders are ignored, and an empty ResponseHeaders means all headers.
+	// Filter is set for the Gateway API's ExternalAuth filter, and nil for the auth-url annotation. If it is set, the only
+	// other field in use is ResponseHeaders, where an empty list then means all headers.
 	Filter *AuthFilter
 }
 
@@ -152,18 +152,18 @@ type ExternalAuth struct {
 type Header struct {
 	Name   string
 	Value  Template       // an empty value removes the header
-	Add    bool           // keep existing headers of this name, and add this one only to successful responses
+	Add    bool           // like nginx's add_header: append, and only to successful responses
 	Always bool           // with Add: also add the header to error responses
 	Match  *ResponseMatch // nil matches all responses
 }
 
 // Mirror is a server that receives copies of requests. Its responses are discarded.
 type Mirror struct {
-	Server        string   // such as "https://test.example.com"; the host NAME.NAMESPACE.svc is a Service
+	Server        string   // a URL such as "https://example.com" or "http://NAME.NAMESPACE.svc"
 	Path          Template // includes the query; empty means the path that the backend gets
 	Host          string   // the Host header; empty means the one that the backend gets
 	WithoutBody   bool
-	Weight, Total int // Weight out of every Total requests are copied; all of them if Total is 0
+	Weight, Total int // the fraction Weight/Total is mirrored; everything if Total is 0
 }
 
 // CookieAffinity uses a cookie to send all requests of a client to the same backend.
@@ -172,7 +172,7 @@ type CookieAffinity struct {
 	MaxAge                         int  // seconds; 0 sets a session cookie
 	Secure                         bool // set the Secure attribute even over plain HTTP
 	ChangeOnFailure                bool // set a new cookie if the backend is unreachable
-	IgnoreInCanary                 bool // only the main backend has sessions; the plan sets it for Canary.IgnoreAffinity
+	IgnoreInCanary                 bool // requests that go to a canary backend get no affinity cookie
 }
 
 // Upstream says how the proxy connects to backends. It is comparable, and routes with equal values share connections.
@@ -180,12 +180,12 @@ type Upstream struct {
 	Protocol                 UpstreamProtocol
 	UseClusterIP             bool          // connect to the Service's ClusterIP instead of its endpoints
 	ServerName               string        // the TLS server name (SNI); if empty, none is sent
-	ConnectTimeout           time.Duration // for all three timeouts, zero selects the proxy's default
-	ReadTimeout, SendTimeout time.Duration // how long a read from or a write to the backend may stall
+	ConnectTimeout           time.Duration // 0 selects the proxy's default
+	ReadTimeout, SendTimeout time.Duration // maximum pause in reading or writing; 0 selects the default
 
 	Trust             *BackendTrust // TLS only; if nil, backend certificates are not verified
 	ClientCertificate *Certificate  // TLS only: presented to the backends; may be nil
-	TLS               BackendTLSRef // TLS only: the settings that the host's Ingresses request
+	TLS               BackendTLSRef // TLS only: from the annotations of the Ingresses for this host
 }
 
 // UpstreamProtocol is the protocol that the proxy uses to talk to backends.
@@ -232,19 +232,19 @@ func (u Upstream) String() string {
 // Canary says which requests for the paths of a main Ingress go to the backends of a canary Ingress instead. The header
 // is checked first, then the cookie, then the weight.
 type Canary struct {
-	Header        string // header name; its value must be "always" or "never", unless one of the next two fields is set
+	Header        string // selects the canary if its value is "always", or matches HeaderValue or HeaderPattern
 	HeaderValue   string
 	HeaderPattern string // a regular expression
 	Cookie        string // cookie name; its value must be "always" or "never"
 	Weight, Total int
 
-	// IgnoreAffinity is true if the canary's responses start no session, even if the main Ingress uses cookie affinity.
+	// IgnoreAffinity is true if the canary's responses never set the affinity cookie of the main Ingress.
 	IgnoreAffinity bool
-	// Forbidden is true if the administrator's blocklist rejects one of the canary's annotations. It then gets no
+	// Forbidden is true if the administrator's blocklist rejects one of the canary's annotations. The canary then gets no
 	// requests.
 	Forbidden bool
-	// IgnoredAnnotations lists the canary's annotations that have no effect, because it inherits the settings of the main
-	// Ingress.
+	// IgnoredAnnotations lists the canary's annotations that have no effect, because the main Ingress's settings apply
+	// instead.
 	IgnoredAnnotations []string
 }
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Scope says where a packet comes from, as seen by the node that handles it. The scope is part of every frontend's key,
-// so the dataplane applies traffic policies by lookup alone.
+// Scope says whether a packet comes from the node that handles it, or from elsewhere. The dataplane has separate
+// entries for each scope, because their traffic policies can differ.
 type Scope uint8
 
 const (
@@ -26,9 +26,9 @@ func (s Scope) String() string {
 type Verdict uint8
 
 const (
-	Forward Verdict = iota // to one of the chosen backends
+	Forward Verdict = iota // send it to one of the chosen backends
 	Reject                 // no backend in the cluster: refuse at once (TCP reset, ICMP port unreachable)
-	Drop                   // policy Local and no local backend: drop, so that clients try another node
+	Drop                   // only other nodes have backends, and the traffic policy is Local
 )
 
 func (v Verdict) String() string { return [...]string{"forward", "reject", "drop"}[v] }
@@ -48,7 +48,7 @@ const (
 	Duplicate                                        // another backend of the port has the same address
 	NodeDead                                         // its node misses heartbeats, and other backends are ready
 	IngressProxy                                     // for Ingresses: the backend is the proxy itself
-	ZeroWeight                                       // its share has weight 0
+	ZeroWeight                                       // the route gives its Service the weight 0
 )
 
 // notExcluded is the ExclusionReason of a backend that may be chosen.
@@ -91,16 +91,16 @@ type ExcludedBackend struct {
 // Selection lists the backends that Select has chosen for a frontend, and those that it has excluded.
 type Selection struct {
 	Verdict  Verdict
-	Policy   TrafficPolicy     // the policy that applies to this scope
+	Policy   TrafficPolicy     // the traffic policy that was applied
 	Backends []*Backend        // chosen, sorted by address, without duplicates
 	Excluded []ExcludedBackend // every other backend of the port
 	// Fallback is true if no backend was ready, so terminating backends that are still serving were chosen (KEP-1669).
 	Fallback bool
 }
 
-// EffectiveTrafficPolicy returns the traffic policy that frontend f applies to packets from the given scope.
-// ExternalTrafficPolicy does not apply to packets from Inside, because pods and nodes may reach every backend. A port
-// with shares always has the policy Cluster.
+// EffectiveTrafficPolicy returns the traffic policy that frontend f applies to packets from the given scope. The node
+// and its own pods are exempt from externalTrafficPolicy, and may reach every backend. A port that forwards to other
+// Services always uses Cluster.
 func (s *Service) EffectiveTrafficPolicy(f Frontend, scope Scope) TrafficPolicy {
 	switch {
 	case s.HasShares(f.PortName):
@@ -121,8 +121,7 @@ func (s *Service) EffectiveTrafficPolicy(f Frontend, scope Scope) TrafficPolicy 
 // (k8s.io/kubernetes/pkg/proxy/topology.go, KEP-2086, KEP-1669, KEP-2433, KEP-4444). In addition, it excludes backends
 // on dead nodes; see Service.DeadNodeFilter.
 //
-// For a port with shares, the result contains the backends of all shares. SelectShares says how the connections are
-// divided among them.
+// If the port forwards to other Services, the result has the backends of all of them. SelectShares gives their weights.
 func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 	if svc.HasShares(f.PortName) {
 		return mergeShareSelections(SelectShares(svc, f, node), f.Protocol)
@@ -168,7 +167,6 @@ func Select(svc *Service, f Frontend, node *Node, scope Scope) Selection {
 // CanServe reports whether a backend is ready, or is terminating but still serving.
 func (b *Backend) CanServe() bool { return b.Ready || (b.Serving && b.Terminating) }
 
-// excludeNone is the filter for chooseBackends if neither the policy Local nor topology hints apply.
 func excludeNone(*Backend) ExclusionReason { return notExcluded }
 
 // candidateBackends returns the backends for the frontend's port and IP family, sorted and with each address only once.
@@ -184,7 +182,7 @@ func candidateBackends(svc *Service, f Frontend) (candidates []*Backend, exclude
 		}
 	}
 
-	// After sorting, the preferred backend of each address comes first. Keep only that one, and filter in place.
+	// Remove duplicate addresses. compareBackends sorts the backend to keep before the others with the same address.
 	slices.SortFunc(candidates, compareBackends)
 	unique := candidates[:0]
 	for _, b := range candidates {
@@ -198,7 +196,8 @@ func candidateBackends(svc *Service, f Frontend) (candidates []*Backend, exclude
 	return unique, excluded
 }
 
-// compareBackends orders backends by address. Among those with the same address, the preferred one comes first.
+// compareBackends orders backends by address. For equal addresses, a backend that is not terminating comes first, then
+// one that is ready.
 func compareBackends(a, b *Backend) int {
 	if c := a.Addr.Compare(b.Addr); c != 0 {
 		return c

@@ -21,7 +21,7 @@ func (s Selector) Matches(labels map[string]string) bool {
 	for _, r := range s {
 		value, hasLabel := labels[r.Key]
 		matches := hasLabel && (len(r.Values) == 0 || slices.Contains(r.Values, value))
-		// The requirement fails if a plain one does not match, or if an inverted one does.
+		// With Not, a match is a failure. Without it, a mismatch is.
 		if matches == r.Not {
 			return false
 		}

@@ -5,29 +5,29 @@ import (
 	"slices"
 )
 
-// Share is a weighted backend of a Gateway port. The kernel forwards that share of the port's connections to the
-// endpoints of a Service.
+// Share is one weighted backendRef of a TCPRoute or UDPRoute. The kernel forwards that share of a Gateway port's
+// connections to the endpoints of Service.
 type Share struct {
 	Service ServiceName // zero for an invalid backend, whose connections are refused (TCP) or dropped (UDP)
-	Port    uint16      // the port of Service
+	Port    uint16      // a port number in the spec of Service
 	Weight  int
 }
 
 // ServiceShare is a Share whose Service has been looked up.
 type ServiceShare struct {
 	Share
-	// Target is the Service that the share names, or nil if the share is invalid. It has neither frontends nor shares, so
-	// shares cannot form a cycle.
+	// Target is the Service that gets the traffic, or nil if the share is invalid. It is a copy without Frontends and
+	// Shares, so forwarding cannot form a cycle.
 	Target   *Service
-	PortName string // the name of Share.Port in Target
+	PortName string // the name that Target gives to the port number
 	Problem  string // tells the user why the share is invalid
 }
 
 // HasShares reports whether a port forwards to the endpoints of other Services instead of its own.
 func (s *Service) HasShares(portName string) bool { return len(s.Shares[portName]) > 0 }
 
-// ReachableBackends is like Backends, but for a port with shares it yields the backends of all shares with a non-zero
-// weight.
+// ReachableBackends iterates over the backends that a port's traffic can reach. If the port forwards to other Services,
+// those are the backends of each Service with a non-zero weight.
 func (s *Service) ReachableBackends(portName string, p Protocol) iter.Seq[*Backend] {
 	if !s.HasShares(portName) {
 		return s.Backends(portName, p)
@@ -47,7 +47,7 @@ func (s *Service) ReachableBackends(portName string, p Protocol) iter.Seq[*Backe
 	}
 }
 
-// NoBackendVerdict returns the verdict for the connections of a share that has no backend.
+// NoBackendVerdict returns what happens to a connection that a route sends to a Service without backends.
 func NoBackendVerdict(p Protocol) Verdict {
 	if p == TCP {
 		return Reject
@@ -55,15 +55,15 @@ func NoBackendVerdict(p Protocol) Verdict {
 	return Drop
 }
 
-// ShareSelection is the result of Select for one share.
+// ShareSelection holds the backends that were chosen in one of the Services to which a port forwards.
 type ShareSelection struct {
 	ServiceShare
 	Selection
 	Fraction float64 // the share's fraction of the port's connections, from 0 to 1
 }
 
-// SelectShares runs Select for each share of the frontend's port, in the order of the route. It returns nil for a port
-// without shares. The traffic policy is always Cluster, regardless of the scope and of the Services' settings.
+// SelectShares chooses backends in each of the Services to which the frontend's port forwards, in the order of the
+// route. It returns nil if the port does not forward to other Services. The traffic policy is always Cluster.
 func SelectShares(svc *Service, f Frontend, node *Node) []ShareSelection {
 	shares := svc.Shares[f.PortName]
 	var totalWeight int
@@ -82,15 +82,15 @@ func SelectShares(svc *Service, f Frontend, node *Node) []ShareSelection {
 	return selections
 }
 
-// selectShareBackends chooses the backends for one share of frontend f of svc.
+// selectShareBackends chooses backends in share.Target, one of the Services to which frontend f of svc forwards.
 func selectShareBackends(svc *Service, share ServiceShare, f Frontend, node *Node) Selection {
 	var sel Selection
 	if share.Target != nil {
-		// Select on a copy of the target Service, because only svc knows which nodes are dead.
+		// DeadNodes is set only on svc, so pass it on in a copy of the target.
 		target := *share.Target
 		target.DeadNodes = svc.DeadNodes
 
-		// Shares always have the policy Cluster. To get it, select as for a LoadBalancer frontend and a packet from Inside.
+		// Ignore the target's traffic policies: a LoadBalancer frontend always uses Cluster for packets from Inside.
 		frontend := Frontend{Addr: f.Addr, Protocol: f.Protocol, Kind: LoadBalancer, PortName: share.PortName}
 		sel = Select(&target, frontend, node, Inside)
 	}
@@ -110,7 +110,7 @@ func selectShareBackends(svc *Service, share ServiceShare, f Frontend, node *Nod
 	return sel
 }
 
-// mergeShareSelections combines the selections of all shares of a port. The verdict is Forward if any share forwards.
+// mergeShareSelections combines the backends that SelectShares has chosen for a port into one Selection.
 func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel := Selection{Verdict: NoBackendVerdict(p)}
 	anyReady := false
@@ -139,7 +139,7 @@ func mergeShareSelections(shares []ShareSelection, p Protocol) Selection {
 	sel.Backends = slices.CompactFunc(sel.Backends, func(a, b *Backend) bool { return a.Addr == b.Addr })
 	if len(sel.Backends) > 0 {
 		sel.Verdict = Forward
-		sel.Fallback = !anyReady // every share that forwards has only terminating backends
+		sel.Fallback = !anyReady
 	}
 	return sel
 }

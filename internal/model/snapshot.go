@@ -13,26 +13,25 @@ import (
 // it. EmptySnapshot returns the first snapshot, and Edit derives the later ones.
 type Snapshot struct {
 	Revision uint64 // incremented by every change; the same for all nodes that this process runs
-	// Complete is true once every source has been read at least once. Until then, nothing may be deleted from the kernel.
+	// Complete is true once the initial sync of all watched objects has finished. Until then, nothing may be deleted from
+	// the kernel.
 	Complete bool
-	Node     *Node // the node whose view this is; nil in the snapshot of a source.Builder
+	Node     *Node // the node that applies this snapshot; nil until ForNode sets it
 	// Peers lists this node's own agent, and every agent from which it has ever received a heartbeat, sorted by name.
 	Peers []Peer
 	// LoadBalancing is nil until the configuration has been read. Until then, no address may be allocated or released.
 	LoadBalancing *LoadBalancing
 	// IngressesSynced is true once Ingresses, their classes and their certificates have been read at least once.
 	IngressesSynced bool
-	// DefaultCertificate is used for hosts without a certificate of their own. If it is nil, the proxies use their own
-	// certificate.
+	// DefaultCertificate is used for hosts without a certificate. If it is nil, each proxy uses its built-in fallback.
 	DefaultCertificate        *Certificate
 	DefaultCertificateProblem string     // why the configured default certificate cannot be used
 	DNSSynced                 bool       // the DNS configuration has been read at least once
 	DNS                       *DNSConfig // nil if nothing is configured
-	// TakenOverConfigs holds the settings of each class that is taken over, in the order of --take-over-class. An
-	// unchanged entry is the same pointer in the next snapshot.
+	// TakenOverConfigs holds the settings of each IngressClass that minato serves in place of ingress-nginx, in the order
+	// of --take-over-class. An unchanged entry keeps its pointer in the next snapshot.
 	TakenOverConfigs []*ProxyConfig
-	// ClassParameters holds the settings of minato's own IngressClasses that have parameters. Unchanged entries keep their
-	// pointers too.
+	// ClassParameters holds the parameters of minato's own IngressClasses. An unchanged entry keeps its pointer.
 	ClassParameters []*ProxyConfig
 	// Quarantined lists the objects whose latest version is not applied, sorted by name.
 	Quarantined []QuarantinedObject
@@ -40,12 +39,12 @@ type Snapshot struct {
 	GatewayAPI GatewayAPI
 
 	deadNodes                []string                          // set by WithDeadNodes
-	servicesWithoutDeadNodes OrderedMap[ServiceName, *Service] // the Services before WithDeadNodes marked them
+	servicesWithoutDeadNodes OrderedMap[ServiceName, *Service] // the Services as they were before WithDeadNodes
 	services                 OrderedMap[ServiceName, *Service]
 	ingresses                OrderedMap[IngressName, *Ingress]
 	nodes                    OrderedMap[string, *Node]
 	agents                   OrderedMap[agentKey, bool] // the set of nodes with a live agent
-	namespaces               OrderedMap[string, string] // maps each name to itself
+	namespaces               OrderedMap[string, string] // a set: each value equals its key
 	conflicts                []Conflict
 }
 
@@ -61,7 +60,7 @@ func EmptySnapshot() *Snapshot {
 	}
 }
 
-// ForNode returns a shallow copy of the snapshot that is the view of node n.
+// ForNode returns a shallow copy of the snapshot with Node set to n.
 func (s *Snapshot) ForNode(n *Node) *Snapshot {
 	cp := *s
 	cp.Node = n
@@ -110,7 +109,7 @@ func (s *Snapshot) NodeByName(name string) *Node {
 	return n
 }
 
-// HasNamespace reports whether the namespace exists. If it does, DNS answers its name with NODATA instead of NXDOMAIN.
+// HasNamespace reports whether the namespace exists. DNS needs this to choose between NODATA and NXDOMAIN.
 func (s *Snapshot) HasNamespace(name string) bool {
 	_, exists := s.namespaces.Get(name)
 	return exists
@@ -130,7 +129,7 @@ func (s *Snapshot) Edit(edit func(*Editor)) *Snapshot {
 
 	editor := Editor{snapshot: &next}
 	edit(&editor)
-	editor.snapshot = nil // a retained Editor must not modify the published snapshot
+	editor.snapshot = nil // makes any later use of the Editor panic
 	return &next
 }
 
@@ -205,7 +204,7 @@ func (e *Editor) SetLoadBalancing(l *LoadBalancing) {
 	}
 }
 
-// SetComplete records that every source has been read at least once.
+// SetComplete records that the initial sync has finished.
 func (e *Editor) SetComplete() { e.snapshot.Complete = true }
 
 // ServiceChange holds a Service before and after a change. Old is nil if it was created, and New if it was deleted.
@@ -240,7 +239,7 @@ type Changes struct {
 	Agents        []string        // the nodes that gained or lost their agent
 }
 
-// NodeAddrsChanged reports whether NodeChange.AddrsChanged is true for any node.
+// NodeAddrsChanged reports whether any node was created or deleted, or changed its addresses or pod CIDRs.
 func (c Changes) NodeAddrsChanged() bool {
 	return slices.ContainsFunc(c.NodeChanges, NodeChange.AddrsChanged)
 }
@@ -253,7 +252,7 @@ func Diff(old, new *Snapshot) Changes {
 	}
 
 	var changes Changes
-	// Preallocate for the Services that were certainly added, as in the initial sync.
+	// Preallocate, because the initial sync adds all Services at once.
 	minAdded := max(0, new.ServiceCount()-old.ServiceCount())
 	changes.Services = slices.Grow(changes.Services, minAdded)
 	new.services.Diff(old.services, func(name ServiceName, before, after *Service) {

@@ -13,8 +13,8 @@ import (
 type Snippet struct {
 	Steps       []SnippetStep // run in order, before access control
 	Locations   []SnippetLocation
-	AuthSteps   []SnippetStep // run before the auth-url request, which is skipped if they return a response
-	ProxyPass   *ProxyPass    // gets the requests that no step responds to; may be nil
+	AuthSteps   []SnippetStep // run before external authentication, and can respond in its place
+	ProxyPass   *ProxyPass    // where requests go unless a step responds; may be nil
 	ProxyPasses []*ProxyPass  // top-level snippet only: the proxy_pass directives of all its blocks
 	// FailClosedReason says why requests that reach this block get status 503: the block has an unsupported directive that
 	// might restrict access.
@@ -23,7 +23,8 @@ type Snippet struct {
 	SnippetSettings
 }
 
-// SnippetStep is a directive of nginx's rewrite module. At most one field is set. The zero value is "break".
+// SnippetStep is an nginx set, rewrite, return or if directive, so at most one field is set. With no field set, it is a
+// break directive.
 type SnippetStep struct {
 	Set     *SnippetSet
 	Rewrite *SnippetRewrite
@@ -47,7 +48,7 @@ type SnippetSet struct {
 type SnippetRewrite struct {
 	Pattern Regexp
 	Path    Template
-	Query   Template // has a leading "?", unless its value is empty
+	Query   Template // expands to "" or to a query with a leading "?"
 	Status  int      // if not 0, the client is redirected to the new URL with this status
 	Last    bool     // skip the remaining steps, and match the location again
 	Break   bool     // skip the remaining steps, and stay in the current location
@@ -58,7 +59,7 @@ type SnippetIf struct {
 	Variable string
 	HasValue bool // the condition compares Variable with Value
 	Value    Template
-	Pattern  Regexp // without a Value or a Pattern, the variable must be neither empty nor "0"
+	Pattern  Regexp // if neither HasValue nor Pattern is set, Variable must not be "" or "0"
 	Negated  bool
 	Raw      string
 	Then     *Snippet
@@ -67,11 +68,11 @@ type SnippetIf struct {
 // SnippetLocation is an nginx "location" block. Matching requests do not reach the backends, unless the block rewrites
 // them to another path.
 type SnippetLocation struct {
-	Type           PathType // never PathPrefix
+	Type           PathType // PathStringPrefix, PathExact or PathRegex
 	Path           string
 	Pattern        Regexp // PathRegex only
 	NoRegex        bool   // "^~": if this is the longest matching prefix, regular expressions are skipped
-	AfterRulePaths bool   // Pattern is tried after the regular expressions of the Ingresses
+	AfterRulePaths bool   // the Ingresses' own regex paths take precedence over Pattern
 	Internal       bool   // only rewritten requests can reach the location
 	Raw            string
 	*Snippet
@@ -88,8 +89,8 @@ type Regexp interface {
 
 // SnippetSettings holds the directives that nested blocks inherit.
 type SnippetSettings struct {
-	// Headers are response headers. Those at the top level of a configuration-snippet go into RoutePolicy.ResponseHeaders
-	// instead.
+	// Headers holds the response headers to set. For the outermost block of a configuration-snippet, they are stored in
+	// RoutePolicy.ResponseHeaders instead.
 	Headers       []Header
 	InputHeaders  []Header // request headers that are set before access control
 	HiddenHeaders []string // backend response headers that are not passed to the client
@@ -319,7 +320,7 @@ func (m *VariableMap) matchRange(source string) (Template, bool) {
 
 	addr = addr.Unmap()
 	for bits := addr.BitLen(); bits >= 0; bits-- {
-		prefix, _ := addr.Prefix(bits) // cannot fail: bits is within the address length
+		prefix, _ := addr.Prefix(bits)
 		if result, ok := m.Ranges[prefix]; ok {
 			return result, true
 		}
@@ -331,7 +332,7 @@ func (m *VariableMap) matchRange(source string) (Template, bool) {
 // variables from lookup.
 func (p MapPattern) expandResult(e *Expander, groups []string, lookup func(variable string) string) string {
 	return e.Expand(p.Result, func(name string) string {
-		// Find the capture group for the variable: by name, or by number for $0 to $9, the only one-character names.
+		// A one-character name is one of $0 to $9. Any other name may be a named capture group.
 		index := p.Pattern.SubexpIndex(strings.TrimPrefix(name, SetVariablePrefix))
 		if len(name) == 1 {
 			index = int(name[0] - '0')

@@ -27,8 +27,8 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 		allowed = append(allowed, p.Masked())
 	}
 
-	// If the node is allowed, also allow the frontend's own address. When that address is assigned to the node, the node
-	// uses it as the source of its own connections.
+	// A node that has the load balancer IP on an interface uses that IP as its source address. If the node is allowed,
+	// that IP must therefore be allowed too.
 	if includesNode {
 		allowed = append(allowed, netip.PrefixFrom(f.Addr.Addr(), f.Addr.Addr().BitLen()))
 	}
@@ -38,9 +38,11 @@ func (s *Service) AllowedSourceRanges(f Frontend, n *Node) []netip.Prefix {
 // IngressService is the Service that exposes the Ingress proxies.
 var IngressService = ServiceName{Namespace: "kube-system", Name: "minato-ingress"}
 
-// ProxyServiceAdmits reports whether the Ingress proxies behind the named Service accept a connection from client. The
-// proxies listen on node addresses, so they must enforce the Service's source ranges themselves. Nodes and pods are
-// always admitted, because the ranges do not apply to the ClusterIP, and masqueraded connections come from a node.
+// ProxyServiceAdmits reports whether the named Service's source ranges allow client to connect to the Ingress proxy.
+// The proxy must check this itself, because it listens on node addresses that clients can reach directly.
+//
+// Nodes and pods are always allowed, because source ranges do not apply to the ClusterIP, and because masqueraded
+// connections come from a node.
 func (s *Snapshot) ProxyServiceAdmits(name ServiceName, client netip.Addr) bool {
 	svc := s.Service(name)
 	if svc == nil || len(svc.SourceRanges) == 0 || PrefixesContain(svc.SourceRanges, client) {
@@ -51,6 +53,7 @@ func (s *Snapshot) ProxyServiceAdmits(name ServiceName, client netip.Addr) bool 
 	if slices.Contains(svc.LoadBalancerAddrs, client) || slices.Contains(svc.ClusterIPs, client) {
 		return true
 	}
+	// A node that has one of the Service's IPs on an interface may use it as its source address.
 
 	// If there are no ranges for the client's IP family, that family is unrestricted, provided that the Service has it.
 	isClientFamily := func(addr netip.Addr) bool { return addr.Is6() == client.Is6() }
@@ -77,7 +80,7 @@ func DisjointPrefixes(prefixes []netip.Prefix) []netip.Prefix {
 	slices.SortFunc(prefixes, netip.Prefix.Compare)
 	var disjoint []netip.Prefix
 	for _, p := range prefixes {
-		// After sorting, a prefix follows the one that contains it, so comparing with the last result is enough.
+		// In sorted order, only the last kept prefix can contain p.
 		if len(disjoint) == 0 || !disjoint[len(disjoint)-1].Overlaps(p) {
 			disjoint = append(disjoint, p)
 		}

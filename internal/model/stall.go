@@ -6,7 +6,7 @@ import "time"
 // overloaded node or a paused agent also misses heartbeats, but usually recovers within this time.
 const StallGracePeriod = 10 * time.Second
 
-// StallGracePeriod returns the shorter of the constant StallGracePeriod and the Service's drain timeout.
+// StallGracePeriod returns the default StallGracePeriod, or the Service's drain timeout if that is shorter.
 func (s *Service) StallGracePeriod() time.Duration {
 	if s.DrainTimeout == nil {
 		return StallGracePeriod

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Stream is an entry in the tcp-services or udp-services ConfigMap of ingress-nginx. The proxies forward its port, at
-// the address of the IngressClass, to a Service.
+// Stream is a TCP or UDP port that the Ingress proxy forwards to a Service. It comes from the tcp-services or
+// udp-services ConfigMap of ingress-nginx.
 type Stream struct {
 	Port     uint16
 	Protocol Protocol // TCP or UDP
@@ -45,13 +45,12 @@ const (
 	maxStreamClasses      = 16
 )
 
-// StreamTargetPort returns the port on which the proxies listen for a stream of the named class. A proxy in a pod
-// listens on the stream's own port. On a node that port may be taken, as 22 is by sshd, so the proxy uses a port from
-// the class's block instead.
+// StreamTargetPort returns the port on which the proxy listens for a stream of the named class. In a pod, that is
+// stream.Port. On a node that port may be in use, as 22 is by sshd, so each class has a reserved block of ports
+// instead.
 //
-// The blocks are assigned in the order of configs, which is the order of --take-over-class. A stream's target port
-// moves within the block only if it collides with another stream. The result is 0 for an unknown stream, and for any
-// class after the 16th.
+// Classes get their blocks in the order of configs. Within a block, a stream keeps its port unless it collides with
+// another stream. The result is 0 for an unknown stream, and for any class after the 16th.
 func StreamTargetPort(configs []*ProxyConfig, class string, stream Stream, inPod bool) uint16 {
 	if inPod {
 		return stream.Port
@@ -62,8 +61,8 @@ func StreamTargetPort(configs []*ProxyConfig, class string, stream Stream, inPod
 		return 0
 	}
 
-	// Assign slots to the class's streams of this protocol, in order, until this stream has one. Each stream prefers the
-	// slot given by its port modulo MaxStreams.
+	// A stream's offset in the block is its port modulo MaxStreams, or the next free offset. Earlier streams choose first,
+	// so go through them in order.
 	var takenSlots [MaxStreams]bool
 	for _, other := range configs[block].Streams {
 		if other.Protocol != stream.Protocol {

@@ -2,8 +2,8 @@ package model
 
 import "fmt"
 
-// Ports that the cluster itself uses on every node. They are listed in one place because a Service or a hostPort that
-// took one of them would cut nodes off from each other.
+// Ports that the cluster itself uses on every node. No Service or hostPort may use them, because that would cut the
+// nodes off from each other.
 const (
 	MetricsPort   = 10249 // TCP
 	KubeletPort   = 10250 // TCP

@@ -15,10 +15,10 @@ func splitList(list string) []string {
 	return strings.FieldsFunc(list, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
 }
 
-// TakenOverClasses returns the classes that are taken over.
+// TakenOverClasses returns the IngressClasses that minato serves in place of another controller.
 func (p IngressPolicy) TakenOverClasses() []string { return splitList(p.TakeOverClass) }
 
-// TakesOver reports whether a class is taken over.
+// TakesOver reports whether minato serves an IngressClass in place of another controller.
 func (p IngressPolicy) TakesOver(class string) bool {
 	return slices.Contains(p.TakenOverClasses(), class)
 }
@@ -39,8 +39,8 @@ func (p *IngressPolicy) AddTakeOverConfigMaps(list string) error {
 	return nil
 }
 
-// ValidateTakeOver returns an error if a --take-over flag refers to a class that is not taken over. The error message
-// starts with the name of that flag.
+// ValidateTakeOver returns an error if one of the other --take-over flags names a class that is not in
+// --take-over-class. The error message starts with the name of that flag.
 func (p IngressPolicy) ValidateTakeOver() error {
 	for _, class := range slices.Sorted(maps.Keys(p.ConfigMaps())) {
 		if err := p.checkClassTakenOver("take-over-configmap", p.TakeOverConfigMap, class); err != nil {
@@ -63,8 +63,8 @@ func (p IngressPolicy) ValidateTakeOver() error {
 	return nil
 }
 
-// checkClassTakenOver returns an error about the given flag and value unless class is taken over. An empty class refers
-// to all classes, and requires that there is at least one.
+// checkClassTakenOver returns an error unless class is in --take-over-class. An empty class only requires that list to
+// be non-empty. flag and value are for the error message.
 func (p IngressPolicy) checkClassTakenOver(flag, value, class string) error {
 	if len(p.TakenOverClasses()) > 0 && (class == "" || p.TakesOver(class)) {
 		return nil
@@ -73,8 +73,8 @@ func (p IngressPolicy) checkClassTakenOver(flag, value, class string) error {
 		flag, value, cmp.Or(class, "CLASS"))
 }
 
-// ClassConfigMap returns the ConfigMap that the administrator has configured for a class, and reports whether there is
-// such a setting. The name is zero if the setting is "none".
+// ClassConfigMap returns the ConfigMap that --take-over-configmap sets for a class. ok is false if it sets none. If the
+// flag's value is "none", ok is true and name is zero.
 func (p IngressPolicy) ClassConfigMap(class string) (name ObjectName, ok bool) {
 	byClass := p.ConfigMaps()
 	name, ok = byClass[class]
@@ -84,7 +84,7 @@ func (p IngressPolicy) ClassConfigMap(class string) (name ObjectName, ok bool) {
 	return name, ok
 }
 
-// ConfigMaps returns the ConfigMaps that the administrator has configured, by class. The key "" applies to all other
+// ConfigMaps returns the ConfigMaps in --take-over-configmap, by class. The key "" holds the default for all other
 // classes.
 func (p IngressPolicy) ConfigMaps() map[string]ObjectName {
 	byClass, _ := parseConfigMaps(p.TakeOverConfigMap) // AddTakeOverConfigMaps has validated the list
@@ -167,7 +167,7 @@ func settingsForClass(class, lines string, pattern *regexp.Regexp) []string {
 	return append(byClass[""], byClass[class]...)
 }
 
-// ClassFlags returns the command-line flags of the controller that minato replaces for a class.
+// ClassFlags returns the ingress-nginx flags that --take-over-flag sets for a class.
 func (p IngressPolicy) ClassFlags(class string) []string {
 	return settingsForClass(class, p.TakeOverFlags, flagLinePattern)
 }

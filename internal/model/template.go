@@ -25,9 +25,9 @@ const (
 	maxExpandedBytesPerRequest  = 256 << 10 // for all templates that one Expander expands
 )
 
-// Expander expands the templates of one request, and limits the total size of the variable values. All expansion must
-// go through it, because a tenant can repeat a variable whose value the client controls. The zero value is ready to
-// use.
+// Expander expands the templates of one request, and limits their total size. Without the limit, a template that
+// repeats a client's header many times could exhaust the proxy's memory. All expansion must therefore go through an
+// Expander. The zero value is ready to use.
 type Expander struct{ expandedBytes int }
 
 // LimitExceeded reports whether the variable values were too large. Some expansions are then empty, so the request must
@@ -50,7 +50,8 @@ func (e *Expander) Expand(t Template, lookup func(variable string) string) strin
 			templateBytes += len(text)
 			e.expandedBytes += len(text)
 			if templateBytes > maxExpandedBytesPerTemplate {
-				e.expandedBytes += maxExpandedBytesPerRequest // one oversized template makes LimitExceeded true for the whole request
+				// one oversized template makes LimitExceeded true for the whole request
+				e.expandedBytes += maxExpandedBytesPerRequest
 			}
 		}
 

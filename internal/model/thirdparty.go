@@ -2,12 +2,12 @@ package model
 
 import "slices"
 
-// ThirdPartyKind is a kind of policy with which another implementation restricts access to Gateways, routes or their
-// Services.
+// ThirdPartyKind is a security policy resource of another Gateway API implementation, such as Envoy Gateway's
+// SecurityPolicy.
 type ThirdPartyKind struct {
 	Group, Name, Resource string
 	Versions              []string // newest first
-	Fields                string   // space-separated spec fields that restrict access; empty if every policy does
+	Fields                string   // the spec fields that restrict access, space-separated; empty means any
 }
 
 // IstioGroup is the API group of Istio's security policies.
@@ -16,8 +16,8 @@ const IstioGroup = "security.istio.io"
 // KongPluginsAnnotation attaches Kong plugins to a Service. Such plugins may restrict access.
 const KongPluginsAnnotation = "konghq.com/plugins"
 
-// ThirdPartyKinds returns the kinds of policies whose targets fail closed in minato. The proxies need RBAC permission
-// to read them.
+// ThirdPartyKinds returns the security policies that minato detects but cannot enforce. The objects that such a policy
+// targets fail closed. The proxies need RBAC permission to read these kinds.
 func ThirdPartyKinds() []ThirdPartyKind { return slices.Clip(thirdPartyKinds) }
 
 var (

@@ -16,7 +16,8 @@ type TLSPolicy struct {
 	ClientAuth *ClientAuth  // nil if the Ingress does not request client certificates
 	BackendTLS *BackendTLS  // nil if the Ingress names no Secret for backends
 	Suites     CipherSuites // offered to clients; 0 uses the class's suites
-	// SecretsByName lists the referenced Secrets that are not of type kubernetes.io/tls, and must be looked up by name.
+	// SecretsByName lists the referenced Secrets that must be fetched separately, because their type is not
+	// kubernetes.io/tls.
 	SecretsByName []ObjectName
 }
 
@@ -37,7 +38,7 @@ func (p *TLSPolicy) Secrets() (secrets []ObjectName) {
 // CABundle holds the CA certificates and revocation lists from a Secret. The pointer stays the same as long as the
 // Secret is unchanged.
 type CABundle struct {
-	All           *x509.CertPool // their names are sent to clients in the handshake
+	All           *x509.CertPool // all CAs; the handshake sends their names to clients
 	Roots         *x509.CertPool // the self-signed CAs, or nil; as in OpenSSL, a chain must end at one of them
 	Intermediates []*x509.Certificate
 	Revocations   []*x509.RevocationList
@@ -99,8 +100,8 @@ type BackendTLS struct {
 	Suites            CipherSuites // 0 uses the default suites
 }
 
-// BackendTLSRef is an interned BackendTLS. Equal settings have equal references, so rules with the same settings share
-// connections.
+// BackendTLSRef is a comparable handle for a BackendTLS. Equal settings have equal handles, so routes with the same
+// settings share connections.
 type BackendTLSRef struct{ handle unique.Handle[BackendTLS] }
 
 // Ref interns b and returns its reference.
@@ -114,8 +115,8 @@ func (r BackendTLSRef) Get() (b BackendTLS, ok bool) {
 	return r.handle.Value(), true
 }
 
-// Compare defines an arbitrary order that is consistent with ==. It relies on fmt printing a handle as the address of
-// its value.
+// Compare orders handles by their memory address, which is how fmt prints them. The order is arbitrary, but only equal
+// handles compare as 0.
 func (r BackendTLSRef) Compare(o BackendTLSRef) int {
 	if r == o {
 		return 0
@@ -138,7 +139,7 @@ func (r BackendTLSRef) attributes() (attrs []string) {
 // TLSVersions is the set of TLS versions to allow. The zero value allows both supported versions, TLS 1.2 and TLS 1.3.
 type TLSVersions uint8
 
-// The sets that allow only one version.
+// The values that allow only one TLS version.
 const (
 	OnlyTLS12 TLSVersions = iota + 1
 	OnlyTLS13
@@ -231,12 +232,12 @@ func (o TLSOptions) Accepts(version, suite uint16, curve tls.CurveID) bool {
 type ControllerTLS struct {
 	TLSOptions
 	AllowCrossNamespace  bool // Ingresses may refer to Secrets in other namespaces
-	BackendTLSPerIngress bool // an Ingress's BackendTLS does not affect other Ingresses with the same hosts
+	BackendTLSPerIngress bool // do not apply BackendTLS to other Ingresses with the same host
 }
 
 // HostTLS holds the TLS requirements for client connections to one host.
 type HostTLS struct {
-	ProxyConfig *ProxyConfig // nil unless the host's class was taken over or has parameters
+	ProxyConfig *ProxyConfig // the settings of the host's IngressClass; may be nil
 	Suites      CipherSuites // if not 0, overrides the class's suites
 	ClientAuth  *ClientAuth  // nil if clients are not asked for certificates
 }
@@ -254,8 +255,8 @@ func (t *HostTLS) Attributes() (attrs []string) {
 	return attrs
 }
 
-// ClientRequirement describes which certificate a client needs, as a clause to append to a sentence. It returns "" if
-// there is no requirement. t may be nil.
+// ClientRequirement returns text such as ", if the client certificate is from a CA in Secret ns/ca", to append to a
+// sentence. It returns "" if the host has no client certificate settings. t may be nil.
 func (t *HostTLS) ClientRequirement(https bool) string {
 	if t == nil || t.ClientAuth == nil {
 		return ""
@@ -283,8 +284,8 @@ func (t *HostTLS) ClientRequirement(https bool) string {
 	return text
 }
 
-// RefusesAll reports whether the host rejects every request, because it requires a certificate subject although clients
-// are never asked for a certificate. t may be nil.
+// RefusesAll reports whether the host rejects every request. That happens if it requires a certificate with a certain
+// subject, but never asks clients for a certificate. t may be nil.
 func (t *HostTLS) RefusesAll(https bool) bool {
 	if t == nil || t.ClientAuth == nil || t.ClientAuth.Subject == nil {
 		return false

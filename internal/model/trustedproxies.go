@@ -2,14 +2,15 @@ package model
 
 import "net/netip"
 
-// TrustedProxies says how far a class trusts the proxies in front of minato, and which client headers it passes on.
+// TrustedProxies says which proxies in front of minato may report the client's address, and which request headers reach
+// the backends. It applies to a whole IngressClass.
 type TrustedProxies struct {
 	// Ranges lists the proxies that may report the client's IP, through the PROXY protocol or ForwardedForHeader.
 	Ranges        []netip.Prefix
 	ProxyProtocol bool
 	UseRealIP     bool // take the client's IP from ForwardedForHeader
-	// TrustForwarded accepts X-Forwarded-Proto, X-Forwarded-Host and X-Forwarded-Port. As in ingress-nginx, it accepts
-	// them from any client.
+	// TrustForwarded accepts X-Forwarded-Proto, X-Forwarded-Host and X-Forwarded-Port from any client, even one outside
+	// Ranges, as ingress-nginx does.
 	TrustForwarded                          bool
 	ForwardedForHeader, ForwardedHostHeader string // used instead of X-Forwarded-For and X-Forwarded-Host
 	// FullForwardedFor sends the whole X-Forwarded-For chain to backends instead of only the client's IP.
