@@ -20,14 +20,16 @@ type PolicyBuilder struct {
 	grants map[string]grant // keyed by content, to remove duplicates
 }
 
-// grant allows one port between two sets of pods, or between pods and an address range. Its strings are YAML fragments.
+// grant is one rule of a generated policy. It allows one port between two sets of pods, or between pods and an address
+// range.
 type grant struct {
 	grantScope
-	policyPods, peerPods yamlSelector // the pods to which the policy applies, and the pods in its rule
+	policyPods, peerPods yamlSelector // the policy's podSelector, and the podSelector in its rule
 	rule                 model.PolicyRule
 }
 
-// grantScope holds the fields in which two grants must be equal before one can make the other redundant.
+// grantScope holds all parts of a grant except its pod selectors. Only grants with the same scope can make each other
+// redundant.
 type grantScope struct {
 	direction           Direction
 	namespace, portYAML string
@@ -35,15 +37,15 @@ type grantScope struct {
 	peersArePods        bool
 }
 
-// Add records a rule that allows a connection which was denied in direction d.
+// Add records a rule that allows a connection which was denied in direction d. It normally returns -1.
 //
-// others holds the labels of pods in the client's namespace that must not gain access. If no selector can distinguish
-// one of them from the client, Add returns its index and adds nothing. Otherwise it returns -1.
+// others holds the labels of pods in the client's namespace that must not gain access. If no selector can tell one of
+// these pods from the client, Add adds nothing and returns that pod's index.
 func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others ...Labels) (indistinguishable int) {
 	subject, peer := d.Endpoints(c)
 
-	// Find a policy that already isolates the pod. The new policy must stay within that policy's selector, because
-	// selecting any other pod would block all its other connections.
+	// Find a policy that already isolates the pod. The new policy may select only pods that this one selects. Any other
+	// pod would become isolated, and lose its other connections.
 	i := slices.IndexFunc(denied.Policies, func(p model.NetworkPolicy) bool { return subject.SelectedBy(p) == Yes })
 	if denied.Allowed != No || i < 0 {
 		return -1
@@ -55,7 +57,8 @@ func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 		return indistinguishable
 	}
 
-	// The exclusions narrow down the client, which is the subject of an egress policy and the peer of an ingress policy.
+	// The exclusions apply to the client. An egress policy selects the client in its podSelector, and an ingress policy in
+	// its rule.
 	var subjectExclusions, peerExclusions model.Selector
 	if d == Egress {
 		subjectExclusions = exclusions
@@ -84,8 +87,8 @@ func (b *PolicyBuilder) Add(d Direction, c Connection, denied Decision, others .
 	return -1
 }
 
-// excludeOtherPods returns extra requirements, so that a selector for client matches none of the pods with the labels
-// in others. If one of those pods cannot be excluded, twin is its index. Otherwise twin is -1.
+// excludeOtherPods returns the requirements to add to the client's selector so that it matches none of the pods in
+// others. If a pod cannot be told from the client, it returns that pod's index, and otherwise -1.
 func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, indistinguishable int) {
 	isClientLabel := func(key string) bool {
 		_, ok := client.Labels.Known[key]
@@ -109,8 +112,8 @@ func excludeOtherPods(client *Pod, others []Labels) (exclusions model.Selector, 
 	return exclusions, -1
 }
 
-// setPeer makes the grant's rule match peer: by its labels plus exclusions if it is a pod, and otherwise by its
-// address.
+// setPeer sets the peer of the grant's rule. A pod is matched by its labels and the exclusions, and anything else by
+// its address.
 func (g *grant) setPeer(peer Endpoint, exclusions model.Selector) {
 	if peer.Pod == nil {
 		g.peerLocationYAML = fmt.Sprintf("ipBlock: {cidr: %q}", peer.Addrs)
@@ -125,15 +128,16 @@ func (g *grant) setPeer(peer Endpoint, exclusions model.Selector) {
 	g.peerPods = newYAMLSelector(peer.Pod.Labels, exclusions)
 	rulePeer := model.PolicyPeer{Pods: g.peerPods.Selector}
 
-	// A pod in another namespace also needs a namespaceSelector. Keep the rule and its YAML form in step.
+	// A pod in another namespace also needs a namespaceSelector.
 	if namespace := peer.Pod.Namespace; namespace != g.namespace {
 		rulePeer.Namespaces = &model.Selector{{Key: NamespaceNameLabel, Values: []string{namespace}}}
-		g.peerLocationYAML = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}", NamespaceNameLabel, quoteYAML(namespace))
+		g.peerLocationYAML = fmt.Sprintf("namespaceSelector: {matchLabels: {%s: %s}}",
+			NamespaceNameLabel, quoteYAML(namespace))
 	}
 	g.rule.Peers = []model.PolicyPeer{rulePeer}
 }
 
-// Policies returns policies that have the same effect as the output of YAML.
+// Policies returns the generated policies as objects. They have the same effect as the text from PolicyBuilder.YAML.
 func (b *PolicyBuilder) Policies() (policies []model.NetworkPolicy) {
 	for _, g := range b.grants {
 		rules := []model.PolicyRule{g.rule}
@@ -183,7 +187,7 @@ func (b *PolicyBuilder) YAML() string {
 		g := b.grants[key]
 		peer := g.peerLocationYAML
 		if g.peersArePods {
-			// The podSelector goes on its own line of the same list item, indented to fit policyYAML.
+			// Add the podSelector to the same YAML list item. The indentation must match policyYAML.
 			peer = strings.TrimSpace(peer + "\n      podSelector: " + g.peerPods.String())
 		}
 

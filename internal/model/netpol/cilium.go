@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// Entities says to which of Cilium's entities an Endpoint belongs.
+// Entities says whether an Endpoint belongs to each of the entities that Cilium policies can name, such as "world".
 type Entities struct{ World, Cluster, Host, RemoteNode, Node, APIServer, Ingress Tristate }
 
 // matchEntity reports whether the endpoint belongs to entity. The empty entity matches every endpoint.
@@ -19,7 +19,7 @@ func (e Entities) matchEntity(entity model.Entity) Tristate {
 	case model.EntityWorld:
 		return e.World
 	case model.EntitySomeOutside:
-		return min(e.World, Unknown) // at best Unknown, because the exact addresses are not known
+		return min(e.World, Unknown) // the rule's exact addresses are unknown, so never Yes
 	case model.EntityNone:
 		return No
 	case model.EntityCluster:
@@ -65,7 +65,7 @@ func MatchFQDN(pattern, name string) Tristate {
 	if !strings.HasPrefix(pattern, "**.") || extraLabels <= 0 {
 		return No
 	}
-	// Add one "*." for each extra label, to see whether a newer Cilium would match.
+	// Since Cilium 1.19, "**." matches several labels. Imitate that by repeating "*.".
 	widened := strings.Repeat("*.", extraLabels) + pattern
 	return unknownIf(matchDNSGlob(widened, name))
 }
@@ -73,7 +73,7 @@ func MatchFQDN(pattern, name string) Tristate {
 // matchDNSGlob reports whether name matches a pattern in which "*" never matches a dot. A malformed pattern matches
 // nothing.
 func matchDNSGlob(pattern, name string) bool {
-	// path.Match has the same rule for slashes.
+	// In path.Match, "*" never matches a slash, so turn the dots into slashes.
 	matched, _ := path.Match(strings.ReplaceAll(pattern, ".", "/"), strings.ReplaceAll(name, ".", "/"))
 	return matched
 }
@@ -90,14 +90,14 @@ func ProxiesDNS(policies []model.NetworkPolicy, client Endpoint) bool {
 	return false
 }
 
-// OverridingPolicy returns a policy that may reverse verdict, the result of Decide, because minato cannot fully
-// evaluate one of its rules. It returns false if there is no such policy.
+// OverridingPolicy returns a policy that could make verdict wrong, because it has a rule that minato cannot fully
+// evaluate. verdict is the result of Decide. The second result is false if there is no such policy.
 func OverridingPolicy(
 	policies []model.NetworkPolicy, d Direction, c Connection, verdict Tristate,
 ) (model.NetworkPolicy, bool) {
 	subject, _ := d.Endpoints(c)
 
-	partialIndex := -1 // the last policy with a matching rule that allows only some requests
+	partialIndex := -1 // index of a policy that allows the connection only for some HTTP requests
 	fullyAllowed := false
 	for i, policy := range policies {
 		rules, hasDirection := d.Rules(policy)
@@ -105,8 +105,7 @@ func OverridingPolicy(
 			continue
 		}
 
-		// An unsupported rule matters if it may match and opposes the verdict: it denies a connection that may be allowed, or
-		// allows one that is denied.
+		// An unsupported deny rule could overturn an allowed connection, and an unsupported allow rule a denied one.
 		for _, rule := range policy.UnsupportedRules {
 			contradicts := rule.Denies == (verdict != No)
 			if contradicts && c.matchesRule(rule.PolicyRule, policy.Namespace, d) != No {
@@ -114,7 +113,6 @@ func OverridingPolicy(
 			}
 		}
 
-		// Note whether the connection is allowed outright, or only for some requests, as by an HTTP rule.
 		for _, rule := range rules {
 			match := c.matchesRule(rule, policy.Namespace, d)
 			switch {
@@ -126,7 +124,7 @@ func OverridingPolicy(
 		}
 	}
 
-	// A partial rule matters only if the connection is not denied, and no other rule allows all its requests.
+	// A rule for only some requests is irrelevant if the connection is denied, or if another rule allows all requests.
 	if partialIndex < 0 || fullyAllowed || verdict == No {
 		return model.NetworkPolicy{}, false
 	}

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// DescribeRules returns one human-readable phrase for each of the policy's rules in direction d. It skips implied
-// rules.
+// DescribeRules returns one human-readable phrase for each of the policy's rules in direction d. It skips the rules
+// that minato added itself.
 func DescribeRules(p model.NetworkPolicy, d Direction) (phrases []string) {
 	rules, _ := d.Rules(p)
 	for _, rule := range rules {
@@ -105,9 +105,9 @@ func (l Labels) String() string {
 	return strings.Join(pairs, ",")
 }
 
-// MissingLabels looks for the first rule that matches the pod's own labels, but not the labels of its namespace. It
-// returns the unmet namespace requirements as a selector string, or "" if there is no such rule. Rules that ask for a
-// different namespace by name are skipped.
+// MissingLabels returns the labels that the pod's namespace lacks for a rule to allow the pod, as a selector string. It
+// uses the first rule whose podSelector matches the pod, skipping rules that name another namespace. It returns "" if
+// there is no such rule.
 func MissingLabels(policies []model.NetworkPolicy, d Direction, pod *Pod) string {
 	for _, policy := range policies {
 		rules, _ := d.Rules(policy)

@@ -29,8 +29,8 @@ func ParseMode(text string) (Mode, error) {
 	return "", fmt.Errorf("must be %s, %s or %s", Enforce, Audit, Off)
 }
 
-// InitialMode returns the mode for a cluster that does not have one yet. If the cluster already has policies, they are
-// only audited: when they were created, minato promised not to enforce them.
+// InitialMode returns the mode for a cluster that does not have one yet. Existing policies are only audited, because
+// they were created while minato did not enforce policies.
 func InitialMode(hasPolicies bool) Mode {
 	if hasPolicies {
 		return Audit
@@ -56,12 +56,11 @@ func (m Mode) Warning() string {
 // EngineAnnotation holds the EngineState as JSON. It is set on the DNS Service of a cluster that has policies.
 const EngineAnnotation = "minato.io/network-policy"
 
-// EngineState holds everything besides pods, namespaces and policies that decides whether `minato up` allows a
-// connection.
+// EngineState holds the settings with which `minato up` enforces NetworkPolicies.
 type EngineState struct {
 	Mode               Mode         `json:"mode"`
 	Proxy              []VirtualPod `json:"proxy"`            // see ProxyPods
-	FailClosedPolicies []string     `json:"closed,omitempty"` // policies as NAMESPACE/NAME; see FailClosed
+	FailClosedPolicies []string     `json:"closed,omitempty"` // policies that cannot be programmed, as NAMESPACE/NAME
 }
 
 // FailClosed returns the version of a policy that applies if the policy cannot be programmed. That version still
@@ -112,9 +111,8 @@ func DNSPod() VirtualPod {
 	}
 }
 
-// ProxyPods returns the virtual pods for the proxy of Ingresses and Gateways. The first one looks like a pod from
-// minato's chart. It is followed by one for each class that was taken over, which looks like a pod from the
-// ingress-nginx chart.
+// ProxyPods returns the virtual pods for the proxy of Ingresses and Gateways. The first has the labels of minato's Helm
+// chart. It is followed by one pod with the labels of the ingress-nginx chart for each controller that minato replaces.
 func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 	const (
 		nameLabel    = "app.kubernetes.io/name"
@@ -126,7 +124,7 @@ func ProxyPods(takenOver []*model.ProxyConfig) []VirtualPod {
 		Labels:    map[string]string{nameLabel: "minato-ingress"},
 	}}
 	for _, config := range takenOver {
-		// The chart derives the name of the ConfigMap from the name of the Helm release.
+		// Recover the Helm release name from the ConfigMap's name, which is RELEASE-ingress-nginx-controller.
 		release, ok := strings.CutSuffix(config.ConfigMap.Name, "-"+ingressNginx+"-controller")
 		if !ok {
 			release = ingressNginx

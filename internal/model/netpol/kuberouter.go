@@ -17,8 +17,7 @@ func KubeRouterDeviation(
 	}
 	_, peer := d.Endpoints(c)
 
-	// Evaluate the policies as kube-router does. The callback also sets why whenever a policy deviates from the API
-	// specification.
+	// Evaluate the policies as kube-router does. If that changes the result of a policy, record the reason in why.
 	kubeRouterDecision := decideWith(policies, d, c, func(policy model.NetworkPolicy) Tristate {
 		allowed, reason := c.kubeRouterAllows(policy, d, pods)
 
@@ -43,19 +42,18 @@ func KubeRouterDeviation(
 	return why
 }
 
-// kubeRouterAllows reports whether kube-router allows the connection under one policy. If it applies a quirk that
-// deviates from the API specification, why describes the last such quirk. For example, an egress rule with an ipBlock
-// and a named port allows nothing.
+// kubeRouterAllows reports whether kube-router allows the connection under one policy. If kube-router deviates from the
+// API specification here, why says how. For example, its egress rules with an ipBlock and a named port allow nothing.
 //
-// Two quirks in kube-router's source are not modeled: ::/0 covers only 2000::/3 and fd00::/8, and pods that share one
-// named port may get each other's remaining named ports.
+// Two deviations are not modeled. kube-router treats ::/0 as 2000::/3 plus fd00::/8. And if several pods share one
+// named port, it may mix up their other named ports.
 func (c Connection) kubeRouterAllows(
 	policy model.NetworkPolicy, d Direction, pods func(string) []model.Pod,
 ) (allowed Tristate, why string) {
 	rules, _ := d.Rules(policy)
 	_, peer := d.Endpoints(c)
 	for _, rule := range rules {
-		// Match the rule as specified. selectorMatch is like peerMatch, but ignores ipBlocks.
+		// Start with the result that the API specifies. selectorMatch considers only pod and namespace selectors.
 		peerMatch := peer.matchesAnyPeer(rule.Peers, policy.Namespace)
 		portMatch := c.matchesAnyPort(rule.Ports)
 		selectorMatch := anyOf(rule.Peers, func(p model.PolicyPeer) Tristate {
@@ -65,19 +63,19 @@ func (c Connection) kubeRouterAllows(
 			return peer.MatchesPeer(p, policy.Namespace)
 		})
 
-		// The peer matches only through an ipBlock, and a more specific except range contains it.
+		// kube-router uses the longest matching prefix across all ipBlocks of a rule, including their exceptions.
 		if peerMatch == Yes && selectorMatch == No && peer.isLongestMatchAnException(rule.Peers) {
 			peerMatch = No
 			why = "the `except` of one ipBlock also applies to the wider ipBlocks of the same rule"
 		}
 
-		// The peer is a selected pod, and the rule has only named ports that no pod declares.
+		// kube-router ignores a rule's named ports if none of its pods declares them.
 		if selectorMatch == Yes && portMatch == No && c.hasOnlyUnresolvedPorts(policy, d, rule, pods) {
 			portMatch = Yes
 			why = "a rule allows all ports if none of its pods has one of its named ports"
 		}
 
-		// The server is not a selected pod, so kube-router does not look up named ports in it.
+		// In egress rules, kube-router looks up named ports only in the pods that a selector matches.
 		if d == Egress && selectorMatch == No {
 			actualPortMatch := c.kubeRouterEgressPortMatch(rule, policy.Namespace, pods)
 			if actualPortMatch != portMatch && peerMatch != No {
@@ -91,9 +89,9 @@ func (c Connection) kubeRouterAllows(
 	return allowed, why
 }
 
-// kubeRouterEgressPortMatch matches the ports of an egress rule that does not select the server as a pod. kube-router
-// resolves named ports only for selected pods, except that a rule without peers takes the port numbers from the pods in
-// the policy's namespace.
+// kubeRouterEgressPortMatch reports whether kube-router matches the port of an egress rule whose selectors do not match
+// the server. Named ports then never match, with one exception: for a rule without peers, kube-router looks them up in
+// all pods of the policy's namespace.
 func (c Connection) kubeRouterEgressPortMatch(
 	rule model.PolicyRule, namespace string, pods func(string) []model.Pod,
 ) Tristate {
@@ -108,12 +106,12 @@ func (c Connection) kubeRouterEgressPortMatch(
 		}
 	}
 
-	c.To.Pod = server // c is a copy, so the caller's connection is unchanged
+	c.To.Pod = server
 	return c.matchesAnyPort(rule.Ports)
 }
 
-// hasOnlyUnresolvedPorts reports whether all ports of a rule are named, and none of the rule's server pods declares any
-// of them. It considers only pods in the namespace of this connection's server.
+// hasOnlyUnresolvedPorts reports whether a rule has only named ports, and no destination pod of the rule declares any
+// of them. It checks only the pods in the namespace of the connection's destination.
 func (c Connection) hasOnlyUnresolvedPorts(
 	policy model.NetworkPolicy, d Direction, rule model.PolicyRule, pods func(string) []model.Pod,
 ) bool {
@@ -131,7 +129,7 @@ func (c Connection) hasOnlyUnresolvedPorts(
 			NamespaceLabels: c.To.Pod.NamespaceLabels,
 			Labels:          Labels{Known: pod.Labels, Complete: true},
 		}}
-		// The servers of a rule are the policy's own pods for ingress, and the rule's peers for egress.
+		// An ingress rule protects the pods that the policy selects. An egress rule leads to the pods in its peers.
 		isServer := server.SelectedBy(policy)
 		if d == Egress {
 			isServer = server.matchesAnyPeer(rule.Peers, policy.Namespace)
@@ -144,8 +142,8 @@ func (c Connection) hasOnlyUnresolvedPorts(
 	return true
 }
 
-// isLongestMatchAnException reports whether the longest prefix in peers that contains the endpoint's address is an "except"
-// range rather than the CIDR of an ipBlock.
+// isLongestMatchAnException finds the longest prefix in the peers' ipBlocks that contains the endpoint's address, and
+// reports whether that prefix is an "except" range.
 func (e Endpoint) isLongestMatchAnException(peers []model.PolicyPeer) bool {
 	shadowed := false
 	longestBits := -1

@@ -7,7 +7,8 @@ import (
 	"minato/internal/model"
 )
 
-// Listener is a port of an IngressClass, with the addresses at which the node proxies serve it.
+// Listener is a port of the Ingress proxy's Service, with the node addresses and ports on which the proxy listens for
+// it.
 type Listener struct {
 	Name     string           `json:"name"`
 	Protocol model.Protocol   `json:"protocol"`
@@ -30,11 +31,11 @@ func ProxyPodsWithListeners(s *model.Snapshot) []VirtualPod {
 	return pods
 }
 
-// serviceListeners returns the HTTP, HTTPS and stream ports of the Service that exposes a class. The endpoints of that
-// Service are the node addresses and ports on which the proxy listens.
+// serviceListeners returns a Listener for each HTTP, HTTPS and stream port of the proxy's Service. It takes the
+// listening addresses from the Service's endpoints.
 func serviceListeners(s *model.Snapshot, name model.ServiceName, streams []model.Stream) []Listener {
 	svc := s.Service(name)
-	// The endpoints of a Service with a selector are real pods, which policies can match directly.
+	// If the Service has a selector, the proxy runs in real pods, and needs no virtual ones.
 	if svc == nil || svc.Selector != "" {
 		return nil
 	}
@@ -59,8 +60,8 @@ func serviceListeners(s *model.Snapshot, name model.ServiceName, streams []model
 	return listeners
 }
 
-// ProxyListeners maps the proxy's listening addresses to virtual pods. The proxy of `minato up` listens on node
-// addresses, but egress rules that were written for the pods of an Ingress controller should still reach it.
+// ProxyListeners maps the proxy's listening addresses to virtual pods. In `minato up`, the proxy runs on the nodes and
+// not in pods. The mapping lets egress rules that select an Ingress controller's pods still allow traffic to it.
 type ProxyListeners []proxyListener
 
 // proxyListener is a Listener with the virtual pod that it belongs to.
@@ -82,8 +83,8 @@ func NewProxyListeners(proxy []VirtualPod, labelsOf func(namespace string) map[s
 	return listeners
 }
 
-// Lookup returns the virtual pod and the port that a rule must match to allow a connection to addr. It returns nil if
-// the proxy does not listen on addr.
+// Lookup returns the virtual pod and port that stand for the proxy's listening address addr. It returns nil if the
+// proxy does not listen on addr.
 func (ls ProxyListeners) Lookup(addr netip.AddrPort, protocol model.Protocol) (*Pod, uint16) {
 	for _, l := range ls {
 		if l.Protocol == protocol && slices.Contains(l.Addrs, addr) {
@@ -93,10 +94,10 @@ func (ls ProxyListeners) Lookup(addr netip.AddrPort, protocol model.Protocol) (*
 	return nil, 0
 }
 
-// Expand returns a copy of the policy that can also reach the proxy at its node addresses. For each listener whose
-// virtual pod an egress rule selects, it adds Implied egress rules for the listener's addresses.
+// Expand returns a copy of the policy with extra egress rules. If the policy allows traffic to one of the proxy's
+// virtual pods, the extra rules allow the node addresses on which the proxy really listens.
 func (ls ProxyListeners) Expand(policy model.NetworkPolicy) model.NetworkPolicy {
-	userRules := slices.Clip(policy.EgressRules) // so that append copies the caller's slice
+	userRules := slices.Clip(policy.EgressRules) // keeps append from writing to the caller's array
 	policy.EgressRules = userRules
 
 	for _, l := range ls {
@@ -115,8 +116,8 @@ func (ls ProxyListeners) Expand(policy model.NetworkPolicy) model.NetworkPolicy 
 	return policy
 }
 
-// isTargetedBy reports whether an egress rule deliberately selects the listener's pod and port. Matching is not enough,
-// because a rule for all namespaces, or for all of kube-system, is usually meant for DNS.
+// isTargetedBy reports whether an egress rule is clearly meant to allow the listener's pod and port. A rule that allows
+// all namespaces, or all of kube-system, does not count, because it is usually meant for DNS.
 func (l proxyListener) isTargetedBy(rule model.PolicyRule, namespace string) bool {
 	c := Connection{To: Endpoint{Pod: l.pod}, Port: l.Port, Protocol: l.Protocol}
 	if c.matchesAnyPort(rule.Ports) != Yes {
@@ -128,7 +129,7 @@ func (l proxyListener) isTargetedBy(rule model.PolicyRule, namespace string) boo
 		if peer.CIDR.IsValid() || l.pod.matchesPeer(peer, namespace) != Yes {
 			return false
 		}
-		// The peer must name the pod by a label value, or name its namespace if that is not the one of DNS.
+		// Require a specific pod label, or a specific namespace other than kube-system.
 		targetsNamespace := !inDNSNamespace && peer.Namespaces != nil && requiresLabelValue(*peer.Namespaces)
 		return requiresLabelValue(peer.Pods) || targetsNamespace
 	})

@@ -6,15 +6,15 @@ import (
 	"minato/internal/model"
 )
 
-// MisnamedLabel is a label such as name=shop in a namespaceSelector, which seems meant to select a namespace by name.
-// Kubernetes does not set such a label; it sets only NamespaceNameLabel.
+// MisnamedLabel is a common mistake in a namespaceSelector: a label such as name=shop that is meant to select a
+// namespace by name. Kubernetes sets only kubernetes.io/metadata.name automatically.
 type MisnamedLabel struct {
 	Label, Namespace string
 	Rule, Peer       int // indexes of the rule in the policy, and of the peer in the rule
 }
 
-// nameLabelPattern matches label keys that look like the name of a namespace. It does not match the labels that
-// controllers such as Flux add automatically.
+// nameLabelPattern matches label keys that users mistake for a namespace's name, such as "name" or "namespace". It does
+// not match the labels that controllers such as Flux add automatically.
 var nameLabelPattern = regexp.MustCompile(`(?i)^((app\.)?(kubernetes|k8s)\.io/|networking/)?(metadata[./])?` +
 	`(name|ns|namespace[-._]?(name)?)$`)
 

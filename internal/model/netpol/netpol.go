@@ -74,7 +74,8 @@ func (d Direction) Rules(p model.NetworkPolicy) (rules []model.PolicyRule, isola
 	return p.IngressRules, p.Ingress
 }
 
-// Endpoints returns the side of the connection whose policies apply in this direction, and the opposite side.
+// Endpoints returns the two sides of a connection. subject is the side whose policies apply: the client for Egress, and
+// the server for Ingress.
 func (d Direction) Endpoints(c Connection) (subject, peer Endpoint) {
 	if d == Egress {
 		return c.From, c.To
@@ -87,12 +88,12 @@ type Labels struct {
 	Known          map[string]string
 	Complete       bool   // Known contains all labels
 	ServiceAccount string // pods only: the value of model.ServiceAccountLabel; empty if unknown
-	// Product is an optional word, such as "dns", that names the application if its labels are unknown. The values of
-	// those labels are assumed to contain the word, except for the standard Kubernetes labels.
+	// Product allows a guess about a pod whose labels are unknown. If it is "dns", for example, the selector app=web is
+	// assumed not to match the pod, while app=coredns still may. It may be empty.
 	Product string
 }
 
-// selectsOtherApp reports whether a requirement is about an application other than l.Product.
+// selectsOtherApp reports whether a requirement asks for an application whose name does not contain l.Product.
 func (l Labels) selectsOtherApp(r model.Requirement) bool {
 	if l.Product == "" || len(r.Values) == 0 || isPseudoLabel(r.Key) {
 		return false
@@ -155,8 +156,8 @@ func (p *Pod) inNamespace(namespace string) Tristate {
 type Endpoint struct {
 	Pod                   *Pod         // nil for a node or a machine outside the cluster
 	Addrs                 netip.Prefix // the address, or the range in which the unknown address lies
-	Aliases               []*Pod       // the endpoint also matches every peer that selects one of these pods
-	OutsideNarrowerBlocks bool         // assume that the address is in no ipBlock that is narrower than Addrs
+	Aliases               []*Pod       // other pods that a rule may select to match this endpoint
+	OutsideNarrowerBlocks bool         // if a CIDR covers only part of Addrs, assume that it does not match
 	// AssumedRange says whether the address is private or public, for use when Addrs covers a whole IP family.
 	AssumedRange AddrClass
 	Name         string // the DNS name by which the client found an external machine; empty if unknown
@@ -190,14 +191,13 @@ func (e Endpoint) SelectedBy(p model.NetworkPolicy) Tristate {
 // MatchesPeer reports whether the endpoint matches a peer of a rule. namespace is the namespace of the rule's policy.
 func (e Endpoint) MatchesPeer(peer model.PolicyPeer, namespace string) Tristate {
 	switch {
-	// For a Tristate, min is AND and max is OR. Entities and FQDNs occur only in Cilium's policies.
+	// For a Tristate, min is AND. Entities and FQDNs occur only in Cilium's policies.
 	case peer.CIDR.IsValid():
 		return min(e.inIPBlock(peer), e.Entities.matchEntity(peer.Entity))
 	case peer.Entity != "":
 		return min(e.matchesName(peer.FQDN), e.Entities.matchEntity(peer.Entity))
 	}
 
-	// The peer selects pods. e.Pod may be nil, and then does not match.
 	result := e.Pod.matchesPeer(peer, namespace)
 	for _, alias := range e.Aliases {
 		result = max(result, alias.matchesPeer(peer, namespace))
@@ -271,7 +271,7 @@ func (c Connection) matchesPort(port model.PolicyPort) Tristate {
 		}
 	}
 
-	// A pod that is only partly known may declare further named ports.
+	// If only part of the pod's spec is known, it may still declare the named port.
 	return unknownIf(port.Name != "" && server != nil && !server.Labels.Complete)
 }
 
@@ -290,8 +290,8 @@ func (c Connection) matchesRule(rule model.PolicyRule, namespace string, d Direc
 // Decision is the verdict of the policies for one direction of a connection.
 type Decision struct {
 	Allowed Tristate
-	// Policies lists the policies that allow the connection if Allowed is Yes. Otherwise, it lists those that isolate the
-	// pod or may do so. It is empty if no policy selects the pod.
+	// Policies lists the policies that decided: those that allow the connection if Allowed is Yes, and otherwise those
+	// that may isolate the pod. It is empty if no policy selects the pod.
 	Policies []model.NetworkPolicy
 }
 
@@ -331,8 +331,8 @@ func IngressPeers(policies []model.NetworkPolicy, pod *Pod, port uint16, protoco
 	return peers
 }
 
-// decideWith combines the policies that may select the connection's pod in direction d into one Decision. It calls
-// allows to evaluate the rules of each such policy.
+// decideWith combines the results of all policies into one Decision for direction d. It calls allows for each policy
+// that may select the pod, to learn whether that policy's rules allow the connection.
 func decideWith(
 	policies []model.NetworkPolicy, d Direction, c Connection, allows func(model.NetworkPolicy) Tristate,
 ) Decision {
@@ -340,9 +340,9 @@ func decideWith(
 
 	// For a Tristate, max is OR and min is AND.
 	var isolating []model.NetworkPolicy // the policies that may isolate the pod
-	isolated := No                      // whether at least one of them selects the pod
-	allIsolatingAllow := Yes            // whether each of them allows the connection
-	anyAllows := No                     // whether any policy allows it, isolating or not
+	isolated := No                      // whether some policy isolates the pod
+	allIsolatingAllow := Yes            // whether every policy in isolating allows the connection
+	anyAllows := No                     // whether some policy allows the connection
 	for _, policy := range policies {
 		_, hasDirection := d.Rules(policy)
 		selected := subject.SelectedBy(policy)
@@ -350,7 +350,7 @@ func decideWith(
 			continue
 		}
 
-		// Policies are additive, so one that certainly selects the pod and allows the connection settles it.
+		// NetworkPolicies only add permissions, so one policy that allows the connection is enough.
 		allowed := allows(policy)
 		if selected == Yes && allowed == Yes {
 			return Decision{Allowed: Yes, Policies: []model.NetworkPolicy{policy}}
@@ -366,7 +366,7 @@ func decideWith(
 
 	switch {
 	case allIsolatingAllow == Yes:
-		// Either no policy isolates the pod, or the connection is allowed whichever of them do.
+		// Every policy that might isolate the pod allows the connection. That includes the case of no such policy.
 		return Decision{Allowed: Yes, Policies: isolating}
 	case isolated == Yes && anyAllows == No:
 		return Decision{Allowed: No, Policies: isolating}

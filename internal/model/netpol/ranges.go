@@ -6,13 +6,13 @@ import (
 	"minato/internal/model"
 )
 
-// AddrClass is an assumption about the kind of range in which an unknown address lies.
+// AddrClass says whether an unknown IP address is assumed to be private or public.
 type AddrClass uint8
 
 // The classes of addresses.
 const (
 	Anywhere AddrClass = iota
-	Private            // assumed for pods in a cluster that does not exist yet
+	Private            // for pods in manifests, which have no IP yet
 	Public             // assumed for most hostnames that have not been resolved
 )
 
@@ -34,7 +34,7 @@ func (e Endpoint) inIPBlock(peer model.PolicyPeer) Tristate {
 		return min(e.inPrefix(peer.CIDR), excepted.negate()) // for a Tristate, min is AND
 	}
 
-	// The address could be in any private range, so the result is certain only if all of them agree.
+	// The address is only known to be private. Try each private range, and return Unknown if the results differ.
 	lowest, highest := Yes, No
 	for _, prefix := range privateRanges {
 		if prefix.Overlaps(e.Addrs) {

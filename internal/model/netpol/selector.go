@@ -17,7 +17,7 @@ type yamlSelector struct {
 	labels, expressions []string
 }
 
-// covers reports whether other has all requirements of s, so that s selects every pod that other selects.
+// covers reports whether s selects every pod that other selects.
 func (s yamlSelector) covers(other yamlSelector) bool {
 	return isSubset(s.labels, other.labels) && isSubset(s.expressions, other.expressions)
 }
@@ -43,7 +43,7 @@ func (l Labels) stableLabels() map[string]string {
 // HasStableLabel reports whether at least one label is the same for all pods and releases of a workload.
 func (l Labels) HasStableLabel() bool { return len(l.stableLabels()) > 0 }
 
-// MaySelect reports whether a policy that is generated for these labels would also select a pod with the labels others.
+// MaySelect reports whether a selector that is generated from l would also match a pod with podLabels.
 func (l Labels) MaySelect(podLabels map[string]string) bool {
 	return newYAMLSelector(l, nil).Matches(podLabels)
 }
@@ -59,7 +59,7 @@ func newYAMLSelector(l Labels, extra model.Selector) yamlSelector {
 		selector.Selector = append(selector.Selector, model.Requirement{Key: key, Values: []string{value}})
 	}
 
-	// Only requirements that the labels do not already imply need an expression.
+	// Skip the extra requirements that matchLabels already satisfies.
 	for _, r := range extra {
 		if stable.matchRequirement(r) != Yes {
 			selector.expressions = append(selector.expressions, requirementYAML(r))
