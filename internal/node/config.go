@@ -22,7 +22,7 @@ import (
 
 // Config configures a Node. Node, Source, Board, Sockets and Log are required. A nil component is disabled.
 type Config struct {
-	Node    model.Node // Name and Netns; the other fields are defaults until the API has the Node
+	Node    model.Node // needs Name and Netns; the API's Node replaces the other fields
 	Source  apply.Source
 	Board   *status.Board
 	Sockets *handover.Set // the listening sockets that pass from one process to the next
@@ -42,7 +42,7 @@ type Config struct {
 	// CheckReady is an additional check for /readyz. It may be nil.
 	CheckReady func() error
 
-	KeepDeadConnections bool // see drain.NewTimers
+	KeepDeadConnections bool // do not close connections because of a node failure
 
 	Dataplane    *DataplaneConfig
 	DNS          *DNS
@@ -54,13 +54,13 @@ type Config struct {
 type DataplaneConfig struct {
 	// BeforeProgram is called with each snapshot before it is programmed, and may call SetServiceCIDRs. It may be nil.
 	BeforeProgram func(*model.Snapshot)
-	Conntrack     *conntrack.Limits // nil: see kernel.Config
+	Conntrack     *conntrack.Limits // if nil, only the default conntrack timeouts are set
 
-	ServiceCIDRs       []netip.Prefix // unallocated IPs in them are dropped, unused ports refused
+	ServiceCIDRs       []netip.Prefix // traffic to an unused IP in these is dropped, to an unused port refused
 	IPv4Only           bool
 	MaxAffinityClients int  // per IP family; 0: kernel.DefaultMaxAffinityClients
 	LocalhostNodePorts bool // NodePorts also answer at 127.0.0.1 and ::1
-	// Settings are kube-proxy's settings, for a node whose network a CNI plugin has set up. They are nil in `minato up`.
+	// Settings holds kube-proxy's settings if minato runs next to a CNI plugin. It is nil in `minato up`.
 	Settings *model.KubeProxySettings
 }
 
@@ -69,10 +69,12 @@ type LoadBalancerConfig struct {
 	SingleNode        bool                                // there are no other nodes, so addresses never move
 	WarnOffSubnet     bool                                // record Events about IPs outside the subnets of all interfaces
 	ForwardsAfterExit bool                                // the node keeps forwarding after this process exits
-	IsNodeMAC         func(net.HardwareAddr) bool         // see lan.Config
-	AwaitTurn         func(context.Context) (done func()) // see bgp.Config
-	MayHaveFailedOver func() bool                         // see heartbeat.Heartbeat; nil without heartbeats
-	SetSupportsDSR    func(bool)                          // see heartbeat.Heartbeat; nil without heartbeats
+	IsNodeMAC         func(net.HardwareAddr) bool         // reports whether a MAC belongs to another node
+	AwaitTurn         func(context.Context) (done func()) // waits until no other node resets its BGP sessions
+	// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. SetSupportsDSR tells them
+	// whether this node supports direct server return. Both are nil without heartbeats.
+	MayHaveFailedOver func() bool
+	SetSupportsDSR    func(bool)
 	// OnSessionChange records an Event about a BGP session. It must not block, and may be nil.
 	OnSessionChange func(peer model.ConfigObject, s status.BGPSession)
 }

@@ -29,32 +29,33 @@ const resolvConfPath = "/etc/resolv.conf"
 
 // DNSConfig configures the DNS server of a node. Node, Sockets, Log and Zone are required.
 type DNSConfig struct {
-	Node    model.Node // only Name and Netns are used; with Port also Addrs and PodCIDRs
+	Node    model.Node // needs Name and Netns; if Port is set, also Addrs and PodCIDRs
 	Sockets *handover.Set
 	Log     *slog.Logger
 
 	Zone dns.Zone // the cluster's own names
-	// Port, if set, is the port on which the server listens at the node's own addresses, as an endpoint of the DNS
-	// Service. If Port is 0, the server listens on port 53 of that Service's ClusterIPs (Zone.NameserverAddrs).
+	// Port selects where the server listens. If it is 0, the server listens on port 53 of the DNS Service's ClusterIPs.
+	// Otherwise it listens on this port of the node's addresses, as an endpoint of that Service.
 	Port uint16
-	// AllowedClients restricts who may send queries; empty allows everyone. With Port, nodes and pods are always allowed.
+	// AllowedClients restricts who may send queries; empty allows everyone. If Port is set, nodes and pods are always
+	// allowed.
 	AllowedClients []netip.Prefix
 	Upstreams      []netip.AddrPort // resolvers for all other names; empty: those in resolv.conf
-	HostAddrs      []netip.Addr     // the addresses of model.HostDNSName; empty: forward that name
+	HostAddrs      []netip.Addr     // answers for model.HostDNSName; if empty, Upstreams are asked
 	SharedNetns    bool             // other processes in the namespace may need port 53 too
 	StateFile      string           // where to save the records for the next process; may be empty
 	InPod          bool             // the server runs in an ordinary pod; see NewPod
 
 	PodExists  func(namespace, addr string) bool // reports whether a pod in the namespace has the IP
-	PodsSynced func() bool                       // reports whether PodExists has finished its initial sync
+	PodsSynced func() bool                       // reports whether PodExists knows all pods yet
 }
 
 // DNS is the DNS server of a node. It is created before the Node, because it must work without the Kubernetes API.
 // After a crash, it answers from the records that the previous process saved.
 type DNS struct {
 	cfg              DNSConfig
-	listenAddr       netip.AddrPort  // the first of the addresses that it listens on
-	clients          *clusterClients // nil without a Port
+	listenAddr       netip.AddrPort  // the server's first listening address
+	clients          *clusterClients // nil if cfg.Port is 0
 	table            *dns.Table
 	server           *dnsserver.Server
 	corefile         *corefile.Applier
@@ -89,12 +90,12 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		Settings:        defaults,
 		HostAddrs:       cfg.HostAddrs,
 		CheckConfigured: d.checkConfigured,
-		// Upstreams in these ranges are unreachable from the host. All others are queried from the host's namespace.
+		// The server reaches upstream resolvers from the host's network namespace, unless they are in these ranges.
 		ClusterCIDRs: cfg.Zone.ReverseCIDRs,
 	}
 	if cfg.Port != 0 {
-		// Listen on the node's own addresses instead. The LAN can reach them, so the server must recognize the cluster's
-		// clients. It needs no metrics port, because the node serves its metrics.
+		// Listen on the node's own addresses instead of the ClusterIPs. Other machines on the LAN can reach those, so the
+		// server must know which clients belong to the cluster. The Node serves the metrics in this case.
 		d.clients = newClusterClients(cfg.Node)
 		serverCfg.Addrs = cfg.Node.Addrs
 		serverCfg.AddrsExist = true
@@ -127,7 +128,6 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 		return nil, fmt.Errorf("create the folder of node %s: %w", cfg.Node.Name, err)
 	}
 
-	// Load what the previous process saved: the records and the Corefile if that is safe, or else only the Corefile.
 	if d.canRestoreRecords() {
 		d.restoredFromDisk = d.stateStore.Restore() && d.corefile.Problem() == ""
 	} else {
@@ -136,10 +136,11 @@ func NewDNS(cfg DNSConfig) (*DNS, error) {
 	return d, nil
 }
 
-// canRestoreRecords reports whether the records that the previous process saved are safe to serve until the initial sync.
+// canRestoreRecords reports whether the records that the previous process saved are safe to serve until the initial
+// sync.
 func (d *DNS) canRestoreRecords() bool {
 	if d.cfg.Port != 0 {
-		return true // any client that reaches the server also has rules for Services, from minato or another proxy
+		return true // clients come through the DNS Service, so their ClusterIP rules work
 	}
 	if d.cfg.Sockets.HasPredecessor() {
 		return false // the previous process is more up to date, and answers until this one has synced
@@ -167,14 +168,14 @@ func (d *DNS) corefileEnv() corefile.Environment {
 	}
 }
 
-// publishers returns the components that receive each snapshot. The Corefile comes first, because its options make the
-// table recompute all records. If the table came first, it would hold every record twice in memory at startup.
+// publishers returns the components that receive each snapshot, in order. Applying a Corefile rebuilds the DNS table,
+// so the Corefile goes first. Otherwise all records would be built twice at startup, and briefly need twice the memory.
 func (d *DNS) publishers() []apply.Publisher {
 	return []apply.Publisher{d.corefile, d.table, d.stateStore}
 }
 
-// checkConfigured returns an error until the server has a Corefile, from the API or from the previous process. Without
-// one, the server would ignore its acl, and send queries for private zones to the wrong upstreams.
+// checkConfigured returns an error while the server must not answer queries, mainly because it has no Corefile yet.
+// Without the Corefile, it would skip the acl plugin, and send queries for private zones to the wrong upstreams.
 func (d *DNS) checkConfigured() error {
 	ready, reason := d.table.Ready()
 	if d.cfg.InPod && !d.restoredFromDisk && !ready {
@@ -191,7 +192,7 @@ func (d *DNS) checkConfigured() error {
 		return errInvalidCorefile // the other DNS pods answer until the Corefile is fixed
 	}
 
-	// The Corefile is invalid, but the node receives queries anyway, so it should at least answer for cluster names.
+	// Outside a pod, queries arrive even if the Corefile is invalid, so at least answer those for cluster names.
 	return nil
 }
 

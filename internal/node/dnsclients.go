@@ -16,14 +16,13 @@ type clusterClients struct {
 	ranges       atomic.Pointer[prefixSet]
 }
 
-// newClusterClients starts with the addresses of one node. The others follow with the first complete snapshot.
+// newClusterClients returns a set with the addresses and pod CIDRs of node n. Publish adds the other nodes.
 func newClusterClients(n model.Node) *clusterClients {
 	m := &clusterClients{}
 	m.ranges.Store(newPrefixSet(n.Addrs, n.PodCIDRs))
 	return m
 }
 
-// Name is the component's name in reports.
 func (*clusterClients) Name() string { return "dns clients" }
 
 // Withdraw does nothing, because the pods of a removed node may still send queries.
@@ -35,7 +34,6 @@ func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func
 		return nil
 	}
 
-	// lastSnapshot is nil at first, and Diff then reports every node as new.
 	changed := model.Diff(m.lastSnapshot, next).NodeAddrsChanged() ||
 		!slices.Equal(clusterCIDRs(m.lastSnapshot), clusterCIDRs(next))
 	m.lastSnapshot = next
@@ -54,7 +52,8 @@ func (m *clusterClients) Publish(_ context.Context, next *model.Snapshot, _ func
 	return nil
 }
 
-// clusterCIDRs returns the cluster-wide pod ranges, because some CNI plugins ignore the Nodes' podCIDRs. s may be nil.
+// clusterCIDRs returns kube-proxy's cluster-wide pod ranges. They are needed because some CNI plugins assign pod IPs
+// outside the Nodes' podCIDRs. s may be nil.
 func clusterCIDRs(s *model.Snapshot) []netip.Prefix {
 	if s == nil || s.Node == nil || s.Node.KubeProxy == nil {
 		return nil
@@ -92,7 +91,7 @@ func newPrefixSet(addrs []netip.Addr, prefixes []netip.Prefix) *prefixSet {
 
 func (r *prefixSet) contains(a netip.Addr) bool {
 	return slices.ContainsFunc(r.prefixLengths, func(bits int) bool {
-		p, err := a.Prefix(bits) // an error if an IPv4 address has fewer bits
+		p, err := a.Prefix(bits) // fails for an IPv4 address if bits is above 32
 		return err == nil && r.prefixes[p]
 	})
 }

@@ -16,7 +16,6 @@ func (n *Node) openDrainer() {
 		drainerCfg.Tables = append(drainerCfg.Tables, n.ingress.BackendConns())
 	}
 
-	// With a dataplane, the Drainer also resets the connections in conntrack.
 	if n.dataplane != nil {
 		resetter := reset.New(reset.Config{
 			Netns:         n.netns,
@@ -27,7 +26,7 @@ func (n *Node) openDrainer() {
 		drainerCfg.Tables = append(drainerCfg.Tables, resetter)
 		n.addComponent("resets", resetter.Run)
 
-		// Inherited connections belong to a deleted Service whose address was reused, and must stay open. The list is usable
+		// Load the connections that deleted Services left at reused addresses, so that they stay open. The result is usable
 		// even after an error.
 		inherited, err := reset.OpenInherited(n.netns, n.dataplane)
 		if err != nil {

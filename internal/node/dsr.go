@@ -13,8 +13,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// openRelayAndDSR creates the relay and the applier for direct server return, which both pass packets to other nodes.
-// Their rules stay in the kernel after Close.
+// openRelayAndDSR creates the two components that forward packets to other nodes. The relay keeps connections open when
+// a LoadBalancer IP moves, and the other implements direct server return. Their rules stay in the kernel after Close.
 func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	cfg := n.cfg
 	// Commit through the dataplane if there is one, so that it does not mistake these nftables changes for drift.
@@ -23,7 +23,6 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 		commit = n.Commit
 	}
 
-	// The relay and direct server return share one path to the other nodes.
 	path, err := pass.New(pass.Config{
 		Node:             cfg.Node,
 		Commit:           commit,
@@ -37,8 +36,8 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	n.closers = append(n.closers, path.Close)
 	n.addComponent("path to other nodes", path.Run)
 
-	// Check whether an earlier process served this node. A node that was just added to `minato up` has no tables yet, even
-	// though this process replaces an older one.
+	// If minato's nftables tables exist, an earlier process served this node. That is not so for a node that was just
+	// added to `minato up`, even if this process replaces an older one.
 	hasTables, err := kernel.HasTables(n.netns)
 	if err != nil {
 		return nil, err
@@ -75,8 +74,8 @@ func (n *Node) openRelayAndDSR() (*relay.Relay, error) {
 	return packetRelay, nil
 }
 
-// reportForwardingObstacle shows in the status why the node cannot pass packets to other nodes. An empty obstacle clears the
-// note.
+// reportForwardingObstacle shows on the status board why the node cannot forward packets to other nodes. An empty
+// string clears the note.
 func (n *Node) reportForwardingObstacle(obstacle string) {
 	note := ""
 	if obstacle != "" {
@@ -96,8 +95,8 @@ func (n *Node) DSRStatus(at netip.AddrPort) explain.DSR {
 	return explain.DescribeDSR(*s)
 }
 
-// findDSRPort returns the direct server return state of a TCP port. If the port has none, it returns nil, and the
-// obstacle if one is known.
+// findDSRPort returns the direct server return state of a TCP port, or nil if the port does not use direct server
+// return. obstacle then says why not, if that is known.
 func (n *Node) findDSRPort(addr netip.AddrPort) (port *announce.DSRPort, obstacle string) {
 	if n.dsr == nil {
 		return nil, "it does not pass packets to other nodes"

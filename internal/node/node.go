@@ -57,8 +57,8 @@ type Node struct {
 	health            *healthserver.Server
 }
 
-// component is a background task of the Node. A task with servesClients runs until the next process takes over its
-// sockets.
+// component is a background task of the Node. If servesClients is set, the task keeps running during an upgrade until
+// the new process has taken over its sockets.
 type component struct {
 	name          string
 	servesClients bool
@@ -131,7 +131,7 @@ func (n *Node) buildComponents() error {
 		p.programmers = append(p.programmers, hookedDataplane{n.dataplane, cfg.Dataplane.BeforeProgram})
 		p.metrics = append(p.metrics, n.dataplane)
 	}
-	// openLANAnnouncers has created n.dsr if addresses can move between nodes.
+	// Direct server return exists only for a load balancer with several nodes.
 	if n.dsr != nil {
 		p.programmers = append(p.programmers, n.dsr)
 	}
@@ -252,7 +252,8 @@ func (n *Node) SetServiceCIDRs(ranges []netip.Prefix) error {
 	return n.dataplane.SetServiceCIDRs(ranges)
 }
 
-// Commit commits a change to another nftables table; see kernel.Applier.Commit. The node must have a dataplane.
+// Commit applies a change to another component's nftables table, so that the dataplane does not mistake it for drift.
+// The node must have a dataplane.
 func (n *Node) Commit(b *nfnl.Batch) error { return n.dataplane.Commit(b) }
 
 // openLANAnnouncers creates an ARP or NDP speaker for each IP family of the node. If addresses can move to another
@@ -297,7 +298,7 @@ func (n *Node) openLANAnnouncers() (announcers []apply.Publisher, err error) {
 	return announcers, nil
 }
 
-// openBGP creates the BGP speaker. Its sessions last until the next process is ready to open its own.
+// openBGP creates the BGP speaker. During an upgrade, its sessions stay up until the new process can replace them.
 func (n *Node) openBGP() {
 	cfg := n.cfg
 	n.bgp = bgp.New(bgp.Config{
@@ -360,12 +361,12 @@ func (n *Node) openIngress() error {
 	return nil
 }
 
-// StartFunc starts a component: f runs until its context ends.
+// StartFunc starts f as a named background task. f runs until its context is canceled.
 type StartFunc func(name string, f func(context.Context) error)
 
-// Start starts all components except DNS, which has its own Start. It passes the components that serve clients to
-// serve, and all others to run. serve should keep a component running until the next process has taken over its
-// sockets.
+// Start starts all components except DNS, which has its own Start. Components that serve clients are started with the
+// function serve, and all others with run. During an upgrade, serve should keep its components running until the new
+// process has taken over their sockets.
 func (n *Node) Start(run, serve StartFunc) {
 	for _, c := range n.components {
 		if c.servesClients {
@@ -383,7 +384,8 @@ func (n *Node) Close() {
 	}
 }
 
-// SetMuted stops or resumes announcing addresses and repairing rules.
+// SetMuted(true) stops the node from announcing addresses and from repairing its kernel rules. SetMuted(false) resumes
+// both.
 func (n *Node) SetMuted(muted bool) {
 	n.muted.Store(muted)
 	for _, s := range n.speakers {

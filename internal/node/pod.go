@@ -23,23 +23,22 @@ import (
 	"minato/internal/sys/graceful"
 )
 
-// Pod runs DNS or the Ingress proxy in an ordinary pod. With neither, it serves only the probes and metrics of the
-// controller. It needs no privileges, and programs nothing. It is safe for concurrent use.
+// Pod runs the DNS server or the Ingress proxy in an unprivileged pod, without any kernel rules. If neither is
+// configured, it only serves the controller's probes and metrics. It is safe for concurrent use.
 type Pod struct {
 	node     *Node
 	metrics  http.Handler
 	progress apply.Progress
 
 	synced          atomic.Bool                              // the initial sync has been applied
-	forcedUnready   atomic.Bool                              // see SetUnready
+	forcedUnready   atomic.Bool                              // fail the readiness probe, but keep serving
 	processSettings atomic.Pointer[corefile.ProcessSettings] // never nil
 }
 
 // NewPod creates a Pod. Call Start to run it. cfg.Node must have the pod's addresses but no name, because the pod
 // serves clients on all nodes.
 //
-// Only the first of cfg.MetricsAddrs is used. Without one, metrics are served on all addresses, or in the controller
-// only on loopback.
+// Metrics are served at cfg.MetricsAddrs[0]. The default is all addresses, or loopback for the controller.
 func NewPod(cfg Config) (*Pod, error) {
 	n := &Node{cfg: cfg}
 	p := &Pod{node: n}
@@ -87,15 +86,15 @@ func (p *Pod) Start(run, serve StartFunc) { p.node.Start(run, serve) }
 // Node returns the Node that reports the Pod's state. It has no dataplane.
 func (p *Pod) Node() *Node { return p.node }
 
-// readinessPublisher marks the Pod as synced. It is the last apply.Publisher, so all others have the snapshot by then.
+// readinessPublisher marks the Pod as synced. It runs after all other Publishers have received the snapshot.
 type readinessPublisher struct{ *Pod }
 
 func (readinessPublisher) Name() string { return "readiness" }
 
 func (readinessPublisher) Withdraw(context.Context, *model.Snapshot) error { return nil }
 
-// Publish marks the Pod as synced once it has what it needs to serve. A DNS pod needs a valid Corefile, because a new
-// pod has no earlier one to fall back to. A rollout with an invalid Corefile therefore keeps the old pods.
+// Publish marks the Pod as synced once it has everything that it needs to serve. For DNS, that includes a valid
+// Corefile. With an invalid one, new pods never become ready, so a rollout keeps the old pods.
 func (r readinessPublisher) Publish(_ context.Context, next *model.Snapshot, _ func(model.ServiceName) bool) error {
 	complete := next.Complete
 	if r.node.ingress != nil {
@@ -175,7 +174,8 @@ func (p *Pod) probeMux() *http.ServeMux {
 	return mux
 }
 
-// httpAddresses returns the addresses at which the Pod answers probes. The value is true where it also serves metrics.
+// httpAddresses returns the addresses on which the Pod serves probes. An address maps to true if it also serves
+// /metrics.
 func (p *Pod) httpAddresses() map[string]bool {
 	cfg := &p.node.cfg
 	metricsHost := "" // empty means all addresses
@@ -183,8 +183,8 @@ func (p *Pod) httpAddresses() map[string]bool {
 		metricsHost = cfg.MetricsAddrs[0].String()
 	}
 
-	// The controller shares the host network with the agent, so it has a port of its own. It listens on all addresses
-	// only if that was requested, and otherwise on loopback and on metricsHost.
+	// The controller needs a port of its own, because it shares the host network with the agent. It listens on loopback
+	// and on metricsHost, unless MetricsAddrs asks for all addresses.
 	if isController := cfg.DNS == nil && cfg.Ingress == nil; isController {
 		port := strconv.Itoa(model.ControllerPort)
 		if len(cfg.MetricsAddrs) > 0 && metricsHost == "" {
@@ -203,7 +203,7 @@ func (p *Pod) httpAddresses() map[string]bool {
 		net.JoinHostPort(metricsHost, metricsPort): true,
 	}
 
-	// The Corefile may name further addresses. They serve metrics too, unless metrics are restricted to one host.
+	// The Corefile may add listen addresses. Those serve /metrics only if MetricsAddrs does not restrict it.
 	for _, address := range p.processSettings.Load().HTTPAddrs {
 		_, port, _ := net.SplitHostPort(address) // package corefile has validated the address
 		if port != metricsPort && port != healthPort {
@@ -231,7 +231,7 @@ func (p *Pod) serveHTTP(ctx context.Context) error {
 			}
 		}
 
-		// Start the missing servers. Sockets.Listener reuses the socket of the previous process, if there is one.
+		// Start a server on each new address.
 		for address, withMetrics := range desired {
 			if stopByAddr[address] != nil {
 				continue

@@ -16,13 +16,13 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// serveProbes serves /health and /ready on the DNS addresses, at CoreDNS's ports, until ctx is canceled. It serves
-// nothing in a namespace where other processes may need these ports.
+// serveProbes serves CoreDNS's /health and /ready endpoints on the DNS Service's ClusterIPs, until ctx is canceled.
 func (d *DNS) serveProbes(ctx context.Context) error {
 	var servers sync.WaitGroup
 	defer servers.Wait()
 
-	// These ports are free only if the server listens on the DNS Service's ClusterIPs, in a namespace of its own.
+	// Serve them only if the DNS server owns these addresses, and no other process in the network namespace may need the
+	// ports.
 	if d.cfg.Port == 0 && !d.cfg.SharedNetns {
 		health, ready := http.NewServeMux(), http.NewServeMux()
 		health.HandleFunc("/health", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "OK") })
@@ -63,7 +63,6 @@ func (d *DNS) serveHTTP(ctx context.Context, at netip.AddrPort, h http.Handler) 
 		return l, err
 	}
 
-	// Reuse the previous process's socket of this name, or else open a new one.
 	l, err := d.cfg.Sockets.Listener("dns/"+ns.String()+"/tcp/"+at.String(), listen)
 	if err == nil {
 		err = graceful.ServeUntilDone(ctx, &http.Server{Handler: h}, l, 0)

@@ -84,8 +84,8 @@ func (n *Node) AnnouncedAddrs() (addrs []lan.AddressStatus) {
 	return addrs
 }
 
-// IngressPorts returns the ports of the HTTP proxy; they are 0 while it does not listen. known is false while the proxy
-// has not decided that yet.
+// IngressPorts returns the ports on which the HTTP proxy listens, or zeros if it does not listen. known is false until
+// the proxy has chosen its ports.
 func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	if n.ingress == nil {
 		return route.Ports{}, true
@@ -93,15 +93,15 @@ func (n *Node) IngressPorts() (ports route.Ports, known bool) {
 	return n.ingress.ListenPorts()
 }
 
-// IngressPortsKnown reports whether the HTTP proxy has decided which ports it listens on. During an upgrade, the
-// previous process must keep running until then, or its ports would be closed.
+// IngressPortsKnown reports whether the HTTP proxy has chosen all its ports, including those of Gateways. During an
+// upgrade, the previous process must keep running until then, or its listening sockets would be closed.
 func (n *Node) IngressPortsKnown() bool {
 	_, known := n.IngressPorts()
 	return known && (n.ingress == nil || n.ingress.GatewaysSynced())
 }
 
-// ServesTargetPort reports whether the HTTP proxy listens at a target port of a Gateway or a class. known is false
-// while it has not decided that.
+// ServesTargetPort reports whether the HTTP proxy listens on the targetPort of a Gateway's or an IngressClass's
+// Service. known is false until the proxy has chosen its ports.
 func (n *Node) ServesTargetPort(port uint16) (listening, known bool) {
 	if n.ingress == nil {
 		return false, true
@@ -109,8 +109,8 @@ func (n *Node) ServesTargetPort(port uint16) (listening, known bool) {
 	return n.ingress.ListensOnTargetPort(port)
 }
 
-// WaitForRelease blocks until the node has stopped reading from its loopback NodePorts, and has closed its BGP
-// sessions. The caller must have stopped the components that serve clients.
+// WaitForRelease blocks until the node has closed its BGP sessions and stopped serving NodePorts on localhost. The
+// caller must first stop the components that serve clients.
 func (n *Node) WaitForRelease() {
 	if n.loopbackNodePorts != nil {
 		<-n.loopbackNodePorts.Closed()
@@ -120,7 +120,7 @@ func (n *Node) WaitForRelease() {
 	}
 }
 
-// ExplainInput returns this node's input for explain. The caller adds what the node does not know, such as the pods.
+// ExplainInput returns the node's state for `minato explain`. The caller must add the rest, such as the pods.
 func (n *Node) ExplainInput() explain.World {
 	world := explain.World{
 		Snapshot:       n.cfg.Source.Current(),
@@ -168,7 +168,7 @@ func (n *Node) UnannouncedReason(a netip.Addr) string {
 func (n *Node) ReadFrontend(f explain.Frontend, client netip.Addr) (explain.KernelState, error) {
 	key := nftables.Key{Scope: f.Scope, Addr: f.Addr.Addr(), Protocol: f.Protocol, Port: f.Addr.Port()}
 	var nodeWithSettings *model.Node
-	// Only minato-agent has kube-proxy settings. It returns a copy of its Node with them, for explain.
+	// kube-proxy's settings exist only in minato-agent. Pass them on to `minato explain` in a copy of the Node.
 	if settings := n.cfg.Dataplane.Settings; settings != nil {
 		nodeWithSettings = new(*n.Snapshot().Node)
 		nodeWithSettings.KubeProxy = settings
@@ -278,7 +278,7 @@ func (n *Node) RoutePlan() *route.Plan {
 	return n.ingress.Plan()
 }
 
-// Diff compares the node's kernel with the plan.
+// Diff lists the differences between the rules in the node's kernel and the rules that it should have.
 func (n *Node) Diff(ctx context.Context) ([]string, error) {
 	lines, err := n.dataplane.Diff(ctx)
 	if err != nil || n.dsr == nil {
@@ -310,7 +310,7 @@ func (n *Node) connectionCounters(service model.ServiceName) ([]show.ConnectionC
 
 		for _, endpoint := range pool.Endpoints {
 			counter := show.EndpointCounter{Address: endpoint.Addr}
-			// In a large table, not every endpoint has a counter. Forwarded then stays nil.
+			// With many endpoints, the kernel does not keep a counter for each one.
 			if endpoint.Counted {
 				counter.Forwarded = &endpoint.Forwarded
 			}
