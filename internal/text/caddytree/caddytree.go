@@ -55,11 +55,11 @@ type Tree struct {
 	ImplicitImports []string // files that were read although nothing imports them
 }
 
-// MainFile is the name of the Corefile in positions.
+// MainFile is the Position.File of the Corefile itself.
 const MainFile = "Corefile"
 
-// Parse parses a Corefile. files has the files that it may import, by name. Files named *.server are added as server
-// blocks even if the Corefile does not import them, as clusters with a coredns-custom ConfigMap expect.
+// Parse parses a Corefile. files maps the names of importable files to their content. Files named *.server are included
+// even without an import, because users of a coredns-custom ConfigMap expect that.
 func Parse(text string, files map[string]string) (*Tree, error) {
 	p := &parser{files: files, snippets: map[string][]token{}}
 	p.pushTokens(lex(MainFile, text))
@@ -77,8 +77,8 @@ func Parse(text string, files map[string]string) (*Tree, error) {
 		return nil, err
 	}
 
-	// expandImport has recorded that import as the last of Imports, unless the pattern named a snippet. The user did not
-	// write it, so move its files to ImplicitImports.
+	// The user did not write this import, so move it from Imports to ImplicitImports. If a snippet is named "*.server",
+	// expandImport used the snippet and added nothing to Imports.
 	if _, isSnippet := p.snippets["*.server"]; !isSnippet {
 		last := len(p.tree.Imports) - 1
 		p.tree.ImplicitImports = p.tree.Imports[last].Files
@@ -95,7 +95,7 @@ func importsServerFiles(i Import) bool {
 
 var envVarRE = regexp.MustCompile(`\{\$[^}]+\}|\{%.+?%\}`)
 
-// FirstEnvVar returns the first environment variable that CoreDNS would expand in the words, "" if there is none.
+// FirstEnvVar returns the first environment variable reference in words, such as {$NAME}, or "" if there is none.
 func FirstEnvVar(words ...string) string {
 	for _, w := range words {
 		if v := envVarRE.FindString(w); v != "" {
@@ -112,7 +112,7 @@ type parser struct {
 	lastTaken     token
 	tree          Tree
 
-	importCount, importedWords int // running totals, for the limits on imports
+	importCount, importedWords int // checked against maxImports and maxImportedWords
 }
 
 // parseServerBlocks reads server blocks and snippets up to the end.
@@ -123,7 +123,7 @@ func (p *parser) parseServerBlocks() error {
 		case !ok: // the end of the text, or an invalid import
 			return err
 		case t.text == "}" && len(p.pendingTokens) == 1 && len(p.tree.Servers) > 0:
-			p.takeToken() // CoreDNS reads a surplus } at the very end as a zone name, so tolerate it
+			p.takeToken() // CoreDNS accepts one extra } at the end of the file
 		case t.text == "}":
 			return t.Errorf("unexpected }: it closes no block")
 		default:
@@ -134,8 +134,8 @@ func (p *parser) parseServerBlocks() error {
 	}
 }
 
-// parseServerBlock reads one server block or snippet. The { may be on the next line, and the last block needs no
-// braces.
+// parseServerBlock reads one server block or snippet. As in CoreDNS, the { may be on the next line, and the last block
+// of a file may omit its braces.
 func (p *parser) parseServerBlock(block *Line) error {
 	if err := p.parseZones(block); err != nil {
 		return err
@@ -158,10 +158,9 @@ func (p *parser) parseServerBlock(block *Line) error {
 	}
 
 	p.tree.Servers = append(p.tree.Servers, block)
-	closed, err := p.parseBlock(block, 0) // the lines at depth 0 are the directives
+	closed, err := p.parseBlock(block, 0)
 
-	// An opened block must be closed. However, at the end of the text, CoreDNS lets the } of the last directive close the
-	// server block too.
+	// At the end of the text, CoreDNS accepts a single } for both the last directive and its server block.
 	if err == nil && hasBraces && !closed && p.lastTaken.text != "}" {
 		return p.unclosedError(block)
 	}
@@ -183,7 +182,6 @@ func (p *parser) parseZones(block *Line) error {
 			return t.Errorf("a comma must be at the end of a zone, without a space or quotation mark before it")
 		}
 
-		// Take the zone, and remember for the next iteration whether a comma follows it.
 		var zone string
 		zone, afterComma = strings.CutSuffix(p.takeToken().text, ",")
 		if zone != "" {
@@ -217,7 +215,7 @@ func (p *parser) parseSnippet(block *Line, name string) error {
 	return p.unclosedError(block)
 }
 
-// maxDepth is far more than any plugin of CoreDNS nests its blocks.
+// maxDepth limits the nesting of blocks. No CoreDNS plugin comes close to it.
 const maxDepth = 16
 
 // parseBlock appends lines to parent.Block, up to a closing brace or the end of the text. closed reports whether it
@@ -246,7 +244,7 @@ func (p *parser) parseBlock(parent *Line, depth int) (closed bool, err error) {
 // parseArguments reads the rest of a line into line.Words. If the line opens a block, it also reads that into
 // line.Block. depth is 0 for the directives of a server block.
 func (p *parser) parseArguments(line *Line, depth int) error {
-	hadBlock := false // the line's own block has been read, so only a } may follow
+	hadBlock := false // true after the line's { ... } has been read
 	for t, ok := p.peek(); ok && !t.startsLine; t, ok = p.peek() {
 		switch {
 		case t.text == "}" && depth == 0:

@@ -38,8 +38,7 @@ const (
 	maxImportedWords = 1 << 20
 )
 
-// pushTokens inserts tokens in front of the pending ones, as the start of a new line. p.pending is a stack, so they are
-// appended in reverse.
+// pushTokens makes tokens the next ones to be read, starting on a new line.
 func (p *parser) pushTokens(tokens []token) {
 	for _, t := range slices.Backward(tokens) {
 		p.pendingTokens = append(p.pendingTokens, t)
@@ -57,15 +56,15 @@ func (p *parser) peek() (t token, ok bool) {
 	return p.pendingTokens[len(p.pendingTokens)-1], true
 }
 
-// takeToken removes the next token, which must exist.
+// takeToken consumes and returns the next token, which must exist.
 func (p *parser) takeToken() token {
 	p.lastTaken = p.pendingTokens[len(p.pendingTokens)-1]
 	p.pendingTokens = p.pendingTokens[:len(p.pendingTokens)-1]
 	return p.lastTaken
 }
 
-// peekLineStart expands any imports at the current position, and returns the first token of the next line without taking
-// it. ok is false at the end of the text, and after an error.
+// peekLineStart returns the first token of the next line without consuming it. If that line is an import, it expands
+// the import first. ok is false at the end of the text, and after an error.
 func (p *parser) peekLineStart() (t token, ok bool, err error) {
 	for {
 		t, ok = p.peek()
@@ -73,7 +72,7 @@ func (p *parser) peekLineStart() (t token, ok bool, err error) {
 			return t, ok, nil
 		}
 
-		// Consume the import line. Its content replaces it, and may start with another import.
+		// Replace the import line with the imported text, which may itself start with an import.
 		p.takeToken()
 		var args []string
 		for next, ok := p.peek(); ok && !next.startsLine; next, ok = p.peek() {
@@ -101,12 +100,12 @@ func (p *parser) expandImport(at Position, pattern string) error {
 				return at.Errorf("import %s: %v", pattern, err)
 			}
 			if matches {
-				p.importedWords += len(p.files[name]) / 64 // charge for the file's size, because lexing comments takes time too
+				p.importedWords += len(p.files[name]) / 64 // comments have no tokens, but still take time to read
 				found.Files = append(found.Files, name)
 				tokens = append(tokens, lex(name, p.files[name])...)
 			}
 		}
-		p.importedWords += len(p.files) // charge for matching the pattern against every file name
+		p.importedWords += len(p.files) // matching each file name counts towards the limit too
 		p.tree.Imports = append(p.tree.Imports, found)
 	}
 
