@@ -23,8 +23,8 @@ type Setting struct {
 	File string
 	Line int
 	Name string
-	// Values are spelled as in the file, so 010 and 1.10 do not become other numbers. There are none if the key is null
-	// or an empty list.
+	// Values holds the values exactly as written, so 1.10 does not become 1.1. It is empty if the value is null or an
+	// empty list.
 	Values []string
 }
 
@@ -39,7 +39,7 @@ func (s Setting) SingleValue() (string, error) {
 	return strings.Join(s.Values, ""), nil
 }
 
-// NormalizeBool translates YAML's other words for true and false into those that a flag accepts.
+// NormalizeBool converts "yes" and "on" to "true", and "no" and "off" to "false". Other text is unchanged.
 func NormalizeBool(text string) string {
 	switch strings.ToLower(text) {
 	case "yes", "on":
@@ -79,8 +79,8 @@ func Read(file string, set func(Setting) error) error {
 	}
 }
 
-// reader walks the YAML nodes of a file. It replaces the library's decoding, whose check for duplicate keys is
-// quadratic.
+// reader walks the YAML nodes of a file. The library's own decoding is not used, because its check for duplicate keys
+// takes quadratic time.
 type reader struct {
 	file         string
 	applySetting func(Setting) error
@@ -88,15 +88,15 @@ type reader struct {
 	valueBytes   int            // the total size of all values so far
 }
 
-// mappingKind says how a YAML mapping is used.
+// mappingKind says where in the file a YAML mapping appears.
 type mappingKind int
 
 const (
 	topLevelMapping mappingKind = iota
-	mergedMapping               // with <<; keys that are already set keep their values
+	mergedMapping               // included with the merge key "<<"
 )
 
-// readMapping calls r.set for each key of a YAML mapping, and then reads the mappings that it merges with "<<". A
+// readMapping calls r.applySetting for each key of a YAML mapping, including the keys that it merges in with "<<". A
 // duplicate key is an error at the top level, and is ignored in a merged mapping.
 func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 	if n.Kind != yaml.MappingNode {
@@ -134,7 +134,7 @@ func (r *reader) readMapping(n *yaml.Node, kind mappingKind) error {
 	return nil
 }
 
-// readSetting fills s.Values from a scalar or a list, and passes s to set.
+// readSetting fills s.Values from a scalar or a list, and passes s to r.applySetting.
 func (r *reader) readSetting(s Setting, value *yaml.Node) error {
 	// Treat a single value as a list of one.
 	items := []*yaml.Node{value}
@@ -157,7 +157,7 @@ func (r *reader) readSetting(s Setting, value *yaml.Node) error {
 			text = strings.TrimSpace(text) // a block scalar (| or >) ends with a line break
 		}
 
-		// Enforce the limits, because aliases can repeat a value many times. Each comma counts as one more value.
+		// YAML aliases can make the values much larger than the file, so limit them too. A value such as "a,b" counts as two.
 		count += 1 + strings.Count(text, ",")
 		if count > maxValuesPerKey {
 			return fmt.Errorf("%s has more than %d values", s.Name, maxValuesPerKey)
@@ -181,7 +181,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
-// describeUnexpected returns the end of an error message that quotes an unexpected node, or "" if the node has no text.
+// describeUnexpected returns `, but found "TEXT"` for the end of an error message, or "" if the node has no text.
 func describeUnexpected(n *yaml.Node) string {
 	if n.Value == "" {
 		return ""

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// ExpandPath replaces a leading ~, ~USER or $HOME with the home directory. No shell does that in a configuration file,
-// or after the = of a flag.
+// ExpandPath replaces a leading ~, ~USER or $HOME with the home directory. The shell does not expand paths in a
+// configuration file, or the ~ in --flag=~/dir.
 func ExpandPath(text string) (string, error) {
 	first, rest, _ := strings.Cut(text, "/")
 	userName, hasTilde := strings.CutPrefix(first, "~")
@@ -31,7 +31,7 @@ func ExpandPath(text string) (string, error) {
 	return filepath.Join(dir, rest), nil
 }
 
-// homeDir returns the home directory of a user. An empty name means the calling user, also under sudo.
+// homeDir returns the home directory of the named user. An empty name means the current user, or the user who ran sudo.
 func homeDir(name string) (string, error) {
 	var u *user.User
 	var err error
@@ -62,7 +62,7 @@ func ExpandFilePath(text string) (string, error) {
 
 	file, err := os.Stat(path)
 	switch {
-	case err != nil: // the code that opens the file knows whether it must exist
+	case err != nil: // a missing file is reported later, by the code that opens it
 	case file.Mode()&fs.ModeDevice != 0 && path != os.DevNull:
 		return "", errors.New("must be a file, not a device")
 	case file.Mode().IsRegular() && file.Size() > 16<<20:

@@ -37,7 +37,8 @@ func (e *lineError) Error() string {
 
 func (e *lineError) Unwrap() error { return e.err }
 
-// readText returns the content of a file as UTF-8. The file may be a pipe or a device that never ends.
+// readText returns the content of a file as UTF-8. It limits the size, because the file may be an endless pipe or
+// device.
 func readText(file string) ([]byte, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -62,7 +63,7 @@ func readText(file string) ([]byte, error) {
 	text = bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // byte order marks left by concatenating files
 	text = bytes.ReplaceAll(text, []byte("\u00a0"), []byte(" "))    // no-break spaces, as copied from a web page
 
-	// The YAML parser would reject these characters without naming the line.
+	// Check for invalid characters here, because the YAML parser's error would not name the line.
 	for i, line := range splitLines(text) {
 		if !utf8.ValidString(line) || strings.ContainsFunc(line, isControl) {
 			return nil, &lineError{file, i + 1,
@@ -83,20 +84,19 @@ var (
 	unknownAnchorRE = regexp.MustCompile(`^unknown anchor '(.*)'`)
 )
 
-// syntaxError adds the offending line to an error of the YAML parser, which has the line number only in its message.
+// syntaxError converts an error of the YAML parser into one that names and quotes the offending line.
 func syntaxError(file string, text []byte, err error) error {
 	lines := splitLines(text)
 	parts := yamlErrorRE.FindStringSubmatch(err.Error())
-	line, _ := strconv.Atoi(parts[1]) // 0 if the message has none, as for the first line
+	line, _ := strconv.Atoi(parts[1]) // 0 if the message has no line number
 	problem := parts[2]
-	// Correct the line number. An error about an unknown anchor has none, so search for the alias.
+	// The parser gives no line for an unknown anchor, so find the line that refers to it as *NAME.
 	if anchor := unknownAnchorRE.FindStringSubmatch(problem); anchor != nil {
 		line = 1 + slices.IndexFunc(lines, func(l string) bool { return strings.Contains(l, "*"+anchor[1]) })
 	} else if hasZeroBasedLineNumber(problem) {
 		line++
 	}
 
-	// Keep the number within the file, and quote that line.
 	line = min(max(line, 1), len(lines))
 	problem = fmt.Sprintf("invalid YAML at or after %.60q: %s", lines[line-1], problem)
 	if strings.HasPrefix(strings.TrimLeft(lines[line-1], " "), "\t") {
@@ -105,7 +105,7 @@ func syntaxError(file string, text []byte, err error) error {
 	return &lineError{file, line, errors.New(problem)}
 }
 
-// hasZeroBasedLineNumber reports whether the YAML parser counts lines from 0 for this message.
+// hasZeroBasedLineNumber reports whether problem is one of the YAML parser's errors whose line number starts at 0.
 func hasZeroBasedLineNumber(problem string) bool {
 	rest, ok := strings.CutPrefix(problem, "did not find expected ")
 	if !ok {
