@@ -11,13 +11,13 @@ import (
 // Layout describes the output device. The zero value is a pipe or a file.
 type Layout struct {
 	Width   int  // columns of the terminal; 0 if there is none
-	Verbose bool // show everything on a terminal too
+	Verbose bool // do not shorten the output for a terminal
 }
 
 // IsTerminal reports whether the text goes to a terminal.
 func (l Layout) IsTerminal() bool { return l.Width > 0 }
 
-// IsCompact reports whether the healthy parts should be summarized.
+// IsCompact reports whether to shorten the output by summarizing the parts that have no problems.
 func (l Layout) IsCompact() bool { return l.IsTerminal() && !l.Verbose }
 
 // labelGap is the space between the widest label and the texts.
@@ -31,7 +31,7 @@ type Lines struct {
 
 type row struct {
 	label        string
-	alternatives []string // alternatives, the longest first
+	alternatives []string // versions of the same text, the longest first
 	verbatim     bool
 }
 
@@ -44,7 +44,8 @@ func (l *Lines) Add(label string, texts ...string) {
 	}
 }
 
-// AddFirstFit adds one line with the first text that needs no wrapping, or else with the last one.
+// AddFirstFit adds text as one line. If text would wrap, it uses the first shorter version that fits, or else the last
+// one.
 func (l *Lines) AddFirstFit(label, text string, shorter ...string) {
 	l.rows = append(l.rows, row{label: label, alternatives: append([]string{text}, shorter...)})
 }

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/text/width"
 )
 
-// Escape replaces the characters that control a terminal or reorder its text, and bytes that are not UTF-8, by their
-// Go escapes. It keeps line feeds, and turns a tab into a space.
+// Escape makes text safe to print on a terminal. Control characters, bidirectional marks and invalid UTF-8 become Go
+// escapes such as \x1b. Line feeds are kept, and tabs become spaces.
 func Escape(text string) string {
 	var b strings.Builder
 	for len(text) > 0 {
@@ -73,7 +73,7 @@ func wrapText(prefix, text string, indent, limit int) string {
 	column := Width(prefix)
 	for i, word := range splitWords(text, limit-indent) {
 		if i > 0 && column+Width(word) > limit {
-			// Start a new line. A word that does not fit after the indentation is indented less, down to labelGap.
+			// Start a new line. If the word is too long for the usual indentation, indent it less.
 			word = strings.TrimLeft(word, " ")
 			column = max(labelGap, min(indent, limit-Width(word)))
 			b.WriteString("\n" + strings.Repeat(" ", column))
@@ -84,8 +84,8 @@ func wrapText(prefix, text string, indent, limit int) string {
 	return b.String()
 }
 
-// splitWords splits text wherever a line may break. Each word keeps its leading spaces. A word that is wider than room
-// columns is also split before each wide character, unless it has a backtick.
+// splitWords splits text into words, each with its leading spaces. Chinese or Japanese text that is wider than room
+// columns is also split between characters, unless it contains a backtick.
 func splitWords(text string, room int) (words []string) {
 	for text = strings.TrimRight(text, " "); text != ""; {
 		word := text[:wordEnd(text)]
