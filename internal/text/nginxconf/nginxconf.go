@@ -28,15 +28,15 @@ type Directive struct {
 
 const (
 	maxSize   = 256 << 10
-	maxBlocks = 2000 // gonginx recurses without a limit
+	maxBlocks = 2000 // limits the recursion in the gonginx parser
 	maxDepth  = 8
 
-	// backslashPlaceholder replaces `\\` while gonginx parses. gonginx would take the quote in `\\"` for an escaped one.
+	// backslashPlaceholder stands in for `\\` during parsing, because gonginx would misread `\\"` as an escaped quote.
 	backslashPlaceholder = "\uE000"
 )
 
 var (
-	// unambiguousWordRE matches the words that end at the same place for nginx and gonginx.
+	// unambiguousWordRE matches a word, quoted or not, if nginx and the gonginx parser agree on where it ends.
 	unambiguousWordRE = regexp.MustCompile(`(?s)^(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|` +
 		`(?:[^\s;{}\\"'#\x60]|\\[^\s;{}]|\$\{\w+\})(?:[^\s;{}\\]|\\[^\s;{}]|\$\{\w+\})*)$`)
 	unescaper = strings.NewReplacer(backslashPlaceholder, `\`, `\"`, `"`, `\'`, `'`, `\t`, "\t", `\r`, "\r", `\n`, "\n")
@@ -55,7 +55,7 @@ func Parse(text string) ([]Directive, error) {
 		return nil, errors.New("it has a character that is not allowed")
 	}
 
-	// Hide each `\\` from gonginx, which would misread `\\"` as an escaped quote. verifyWord restores the backslash.
+	// Work around a gonginx bug with escaped backslashes. verifyWord restores them.
 	text = strings.ReplaceAll(text, `\\`, backslashPlaceholder)
 	var parsed *config.Config
 	var err error
@@ -66,7 +66,7 @@ func Parse(text string) ([]Directive, error) {
 		return nil, errors.New(`its syntax is not valid; look for a missing ";", quote or brace`)
 	}
 
-	// gonginx skips what it does not expect, so check that its directives account for the whole text.
+	// gonginx silently skips text that it does not understand, so check that the parsed directives cover all of it.
 	v := verifier{remainingText: text}
 	directives := v.verifyBlock(parsed.GetDirectives(), 0)
 	v.skipSpace()
@@ -109,7 +109,7 @@ func (v *verifier) expectToken(token string, valid bool) {
 // verifyWord consumes a name or an argument, and returns it without quotes and escapes. It sets v.failed if nginx might
 // end the word at a different place than gonginx did.
 func (v *verifier) verifyWord(written string) string {
-	// Most words have no special characters, and need not pass the slow regular expression.
+	// Skip the slow regular expression for words without special characters.
 	plain := written != "" && !strings.ContainsAny(written, " \t\r\n\f;{}\\\"'#`")
 	v.expectToken(written, plain || unambiguousWordRE.MatchString(written))
 	if v.failed {
@@ -126,8 +126,8 @@ func (v *verifier) verifyWord(written string) string {
 	return unescaper.Replace(written)
 }
 
-// verifyBlock converts the directives that gonginx has parsed, and consumes their text from v.rest. It sets v.failed if
-// the text differs from them, or if blocks are nested too deeply.
+// verifyBlock converts the directives that gonginx has parsed, and consumes their text from v.remainingText. It sets
+// v.failed if the text differs from them, or if blocks are nested too deeply.
 func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directives []Directive) {
 	v.failed = v.failed || depth > maxDepth
 	for _, p := range parsed {
@@ -154,7 +154,7 @@ func (v *verifier) verifyBlock(parsed []config.IDirective, depth int) (directive
 			v.expectToken("}", true)
 		}
 
-		// Extra semicolons are empty directives, which hide nothing.
+		// Skip extra semicolons, which are harmless.
 		v.skipSpace()
 		for !v.failed && strings.HasPrefix(v.remainingText, ";") {
 			v.remainingText = v.remainingText[1:]
@@ -183,10 +183,10 @@ func (v *verifier) verifyLua(code string) string {
 		}
 	}
 
-	// A leftover quote, comment marker or long bracket means that a string or a comment was not recognized.
+	// If a quote, "--" or "[[" remains, the code has a string or comment that was not removed, so reject it.
 	v.expectToken(code, depth == 0 && !luaStringOrCommentStartRE.MatchString(codeOnly))
 
-	// If the last line may have a comment, the closing brace must be on a later line, or it would be commented out.
+	// Reject a closing brace that follows "--" on the same line, because it may be part of a Lua comment.
 	after := strings.TrimLeft(v.remainingText, " \t\r")
 	lastLine := code[strings.LastIndexByte(code, '\n')+1:]
 	v.failed = v.failed || (strings.Contains(lastLine, "--") && !strings.HasPrefix(after, "\n"))
