@@ -2,10 +2,10 @@ package pcre
 
 import "strings"
 
-// MayHaveTopLevelAlternation reports whether a regular expression may contain a "|" outside of all groups.
-// Its matches then have no common prefix. The expression need not be valid.
+// MayHaveTopLevelAlternation reports whether a regular expression may have a "|" outside of all groups, as in "/a|/b".
+// The matches of such an expression need not share a prefix. expr need not be valid.
 func MayHaveTopLevelAlternation(expr string) bool {
-	if strings.ContainsAny(expr, `[\#`) { // parentheses may then be literal, so they cannot be counted
+	if strings.ContainsAny(expr, `[\#`) { // these can make a parenthesis literal, as in `\(` or `[(]`
 		return strings.Contains(expr, "|")
 	}
 

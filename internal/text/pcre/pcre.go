@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// MaxBacktracking limits the backtracking expressions of one host or snippet, because their timeouts add up.
+	// MaxBacktracking is how many expressions that need backtracking one host or snippet may have. Each of them can delay
+	// a request by matchTimeout.
 	MaxBacktracking        = 32
 	maxBacktrackingExprLen = 1000
 	matchTimeout           = 50 * time.Millisecond
@@ -70,13 +71,13 @@ func Compile(expression string) (*Regexp, error) {
 	return r, nil
 }
 
-// Backtracks reports whether Groups may return ErrTimeout.
+// Backtracks reports whether the expression needs the backtracking matcher, which can fail with ErrTimeout.
 func (r *Regexp) Backtracks() bool { return r.backtracking != nil }
 
 // Names returns the name of each capture group, or "" for an unnamed one.
 func (r *Regexp) Names() []string { return r.names }
 
-// Groups returns the first match in a text, and then its groups. It returns nil if there is no match.
+// Groups returns the first match in text, followed by its capture groups. It returns nil if there is no match.
 func (r *Regexp) Groups(text string) ([]string, error) {
 	if r.re2 != nil {
 		return r.re2.FindStringSubmatch(text), nil
