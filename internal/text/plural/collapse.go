@@ -14,7 +14,6 @@ func CollapseSimilar(lines []string) (folded []string) {
 		count[trailingReason(line)]++
 	}
 
-	// Keep the lines with a rare reason. For a common reason, keep the first line and drop the others.
 	for _, line := range lines {
 		switch reason := trailingReason(line); {
 		case count[reason] < 3:
@@ -27,7 +26,7 @@ func CollapseSimilar(lines []string) (folded []string) {
 	return folded
 }
 
-// trailingReason returns the shortest text after a colon that has at least four words, or else the whole line.
+// trailingReason strips prefixes such as "Ingress web: " from a message, as long as at least four words remain.
 func trailingReason(line string) string {
 	for {
 		_, rest, found := strings.Cut(line, ": ")
