@@ -39,7 +39,7 @@ func Text(message string) string {
 	})
 }
 
-// Texts returns Text of each message. It leaves the given slice unchanged, because snapshots may share it.
+// Texts applies Text to each message. It returns a new slice, because snapshots may share the given one.
 func Texts(messages []string) []string {
 	if len(messages) == 0 {
 		return messages
@@ -66,13 +66,13 @@ func LogAttr(_ []string, attr slog.Attr) slog.Attr {
 }
 
 var (
-	// quotedInput matches the places where the YAML parsers and package regexp repeat their input.
+	// quotedInput matches the part of a YAML or regexp error message that quotes the invalid input.
 	quotedInput  = regexp.MustCompile("(?s):? `.*`|(map key)\\b.*")
 	unknownAlias = regexp.MustCompile(`(?s)unknown anchor '.*`)
 )
 
-// ParseError returns the message of a YAML or regular expression parser without the input that it quotes. The parser
-// cannot know whether that input is a password.
+// ParseError returns the message of a YAML or regular expression error with the quoted input removed, because that
+// input may be a password.
 func ParseError(err error) string {
 	message := quotedInput.ReplaceAllString(err.Error(), "$1")
 	return unknownAlias.ReplaceAllString(message, "a value begins with *, but is no alias; put it in quotes")

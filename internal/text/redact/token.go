@@ -8,12 +8,12 @@ import (
 var (
 	longWordRE = regexp.MustCompile(`[\w+-]{20,}`)
 	digitRE    = regexp.MustCompile(`\d`)
-	// tokenPrefix matches the start of well-known tokens whose other parts may look like words.
+	// tokenPrefix matches the prefixes of well-known API tokens, such as "sk-" and "ghp_".
 	tokenPrefix = regexp.MustCompile(`^(?:[spr]k|xox[a-z]|xapp|gh[a-z]|glpat)[-_]`)
-	// readableNamePartRE matches one part of a human-chosen name: a word, a number of up to 8 digits such as a date, or a version or
-	// size such as v2 and 7B.
+	// readableNamePartRE matches one part of a human-chosen name: a word, a number of up to 8 digits such as a date, or a
+	// version or size such as v2 and 7B.
 	readableNamePartRE = regexp.MustCompile(`^(?:[A-Z]?[a-z]{1,12}\d?|[A-Z]{1,3}|\d{1,8}|[a-zA-Z]?\d{1,3}[a-zA-Z]?)$`)
-	// nonHexLettersRE matches letters that cannot be a part of a hexadecimal number.
+	// nonHexLettersRE matches three letters in a row that cannot be part of a hexadecimal number.
 	nonHexLettersRE = regexp.MustCompile(`[a-z]{2}[g-z]|[g-z][a-z]{2}`)
 )
 
@@ -37,7 +37,7 @@ func isReadableName(word string) bool {
 		return false
 	}
 
-	// A readable name has several parts, no prefix of a known token type, and letters that rule out a hexadecimal ID.
+	// Reject a word that has too few parts, starts like a known API token, or could be a hexadecimal ID.
 	parts := strings.Split(strings.ReplaceAll(word, "_", "-"), "-")
 	if len(parts) < minParts || tokenPrefix.MatchString(word) || !nonHexLettersRE.MatchString(word) {
 		return false

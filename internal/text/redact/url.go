@@ -13,28 +13,29 @@ const (
 var (
 	// schemePrefix matches everything before the host, as in "git::https://" and "gateway/web=https://".
 	schemePrefix = regexp.MustCompile(`^[^:@?]*(?:::[\w+]+)?://`)
-	// startsWithHost matches a URL without userinfo, after its scheme.
+	// startsWithHost matches the part of a URL after "://" if it begins with the host, and not with user:password@.
 	startsWithHost = regexp.MustCompile(`^` + anyHost + `(?::\d+)?(?:[/?#]|$)`)
-	// hostLikeUserinfoRE matches userinfo that startsWithHost mistakes for a host, as in user:12/ab@example.com.
+	// hostLikeUserinfoRE matches a user and password that look like host:port/path, as in user:12/ab@example.com.
 	hostLikeUserinfoRE = regexp.MustCompile(`^[\w-]+(?:(?::\d+)?/[^?#]*|:\d+[?#][^=]*)@` + dottedHost)
-	// hostAfterUserinfoREs match the host behind an @, the most certain form first.
+	// hostAfterUserinfoREs match an @ followed by a host. A host with dots is tried first, because it is less likely to be
+	// part of a password.
 	hostAfterUserinfoREs = []*regexp.Regexp{
 		regexp.MustCompile(`@` + dottedHost + `(?:[:/?#]|$)`),
 		regexp.MustCompile(`@` + anyHost + `(?:[:/?#]|$)`),
 	}
-	// nestedUserinfo matches the userinfo of a further URL in the path.
+	// nestedUserinfo matches the user and password of a second URL inside the first one's path.
 	nestedUserinfo = regexp.MustCompile(`://[^/]*@`)
 )
 
-// URL hides the user and the password of an address, and its query from the first credential on. The host and the path
-// stay. It also accepts git's user@host:path, and URLs that net/url rejects because their passwords are not escaped.
+// URL masks the user and password of an address, and the credentials in its query. It keeps the host and the path. It
+// also accepts git's user@host:path, and passwords with unescaped characters, which net/url rejects.
 func URL(address string) string {
 	scheme := schemePrefix.FindString(address)
 	return scheme + hideQuery(hideUserinfo(address[len(scheme):]))
 }
 
-// hideUserinfo masks the userinfo of a URL without its scheme. It masks the user too, because tokens are often given as
-// the user.
+// hideUserinfo masks user:password in an address whose scheme has been removed. The user name is masked too, because it
+// is often a token.
 func hideUserinfo(address string) string {
 	end := userinfoEnd(address)
 	if end > 0 && address[:end] != "git" {
@@ -43,8 +44,8 @@ func hideUserinfo(address string) string {
 	return nestedUserinfo.ReplaceAllString(address, "://"+Mask+"@")
 }
 
-// userinfoEnd returns the index of the @ before the host, or -1. Both a password and a query may contain any character.
-// When in doubt, it takes more of the text as the password.
+// userinfoEnd returns the index of the @ that ends user:password, or -1 if there is none. The password and the query
+// may contain an @ too. If that is ambiguous, userinfoEnd picks the later @, so that more text is masked.
 func userinfoEnd(address string) int {
 	// A plain path, or an address that starts with its host, has no userinfo.
 	isPath := strings.HasPrefix(address, "/") && !strings.HasPrefix(address, "//")
@@ -52,7 +53,7 @@ func userinfoEnd(address string) int {
 		return -1
 	}
 
-	// Find an @ that is followed by a host. The password may look like that too, so take the last @ before the query.
+	// Find the first "@host". That text could still be part of the password, so use the last @ before the query.
 	for _, host := range hostAfterUserinfoREs {
 		if found := host.FindStringIndex(address); found != nil {
 			query := found[0] + queryStart(address[found[0]:])

@@ -10,16 +10,16 @@ var (
 	// alone, so that "sig" does not match "design".
 	credentialName = regexp.MustCompile(`(?i)pass|pwd|secret|token|key|cred|auth|cookie|session|sessid|jwt|bearer|` +
 		`signature|hmac|salt|dsn|cert|remember|verify|[cx]srf|(?:^|[^a-z])(?:pw|pin|otp|sig|sid|code|hash)(?:[^a-z]|$)`)
-	// harmlessWord matches everyday words that contain a credentialName, such as "keyword". All other words count as
-	// credentials. That includes "bypass", whose value often opens a firewall.
+	// harmlessWord matches everyday words that credentialName would match by accident, such as "keyword". "bypass" is left
+	// out on purpose, because its value is often a secret that opens a firewall.
 	harmlessWord = regexp.MustCompile(`(?i)keyword|keyboard|authors?(?:[^a-z]|$)|passthrough|passenger|` +
 		`(?:country|region|lang|language|locale|currency|status|error|zip|postal|area)[-_]code`)
-	// booleanValueRE matches booleans and similar values, which are no secret under any name.
+	// booleanValueRE matches values such as "true" and "off", which are never secret.
 	booleanValueRE = regexp.MustCompile(`(?i)^(?:|0|1|true|false|on|off|yes|no|always|never)$`)
 	// authScheme matches the value of an Authorization header.
 	authScheme       = regexp.MustCompile(`(?i)\b(?:bearer|basic) +\S`)
 	queryParameterRE = regexp.MustCompile(`[^?#&;]+`)
-	// equalsSignDecoder finds the parameters of a URL that is itself the value of a parameter.
+	// equalsSignDecoder decodes the percent-encoded "=" in a URL that is nested in a query parameter.
 	equalsSignDecoder = strings.NewReplacer("%3D", "=", "%3d", "=")
 )
 
@@ -28,13 +28,13 @@ func IsCredentialName(name string) bool {
 	return credentialName.MatchString(harmlessWord.ReplaceAllLiteralString(name, "-"))
 }
 
-// Value returns the value of a header, a cookie or a query parameter, or a pattern for it. It hides the value if the
-// name suggests a credential, or if the value looks like one.
+// Value returns the value of a header, cookie or query parameter with its credentials masked. It masks the value if the
+// name suggests a credential, or if the value looks like one. value may also be a pattern that matches such values.
 func Value(name, value string) string {
 	hasParameters := strings.Contains(strings.TrimRight(value, "="), "=") // base64 may end with "="
 	switch {
 	case booleanValueRE.MatchString(value):
-		return value // values such as "true" are never secret
+		return value
 	case strings.EqualFold(name, "cookie") && hasParameters:
 		return hideParameters(hideCookies(value))
 	case IsCredentialName(name) || authScheme.MatchString(value):
@@ -49,8 +49,8 @@ func Value(name, value string) string {
 	return value
 }
 
-// hideParameters cuts a list of NAME=VALUE at its first credential. All the rest is hidden too, because an unescaped
-// credential may contain the separators.
+// hideParameters masks a list of NAME=VALUE pairs from its first credential to the end. The later pairs are masked too,
+// because they may be part of a password with an unescaped "&".
 func hideParameters(list string) string {
 	for _, found := range queryParameterRE.FindAllStringIndex(list, -1) {
 		start, end := found[0], found[1]
@@ -60,7 +60,8 @@ func hideParameters(list string) string {
 			return list[:start] + Mask // a bare token, or a login such as user:password@host
 		case hasName && isCredentialParameter(name, value):
 			return list[:start] + name + "=" + Mask
-		case hasName && value == "" && IsCredentialName(name) && end < len(list): // the value starts with a separator
+		// as in "password=&x", where "&x" is the password
+		case hasName && value == "" && IsCredentialName(name) && end < len(list):
 			return list[:start] + name + "=" + Mask
 		}
 	}
@@ -90,14 +91,14 @@ func isCredentialParameter(name, value string) bool {
 }
 
 var (
-	// plainCookieValue matches a lower-case word or a small number, as in group=beta, and any regular expression syntax
-	// after it.
+	// plainCookieValue matches harmless cookie values: a lower-case word or a small number, as in group=beta. Regular
+	// expression syntax such as ".*$" may follow.
 	plainCookieValue = regexp.MustCompile(`^(?:[a-z]{1,12}|v?\d{1,2}|True|False)?[ ()$?*.]*$`)
 	alphanumericRE   = regexp.MustCompile(`[\pL\d]`)
 )
 
-// hideCookies cuts a Cookie header, or a pattern for one, at the first value that is not plain. Applications give any
-// name to their session cookies, so the name proves nothing.
+// hideCookies masks a Cookie header from the first value that is not a simple word or number. It ignores the cookie
+// names, because a session cookie can have any name. header may also be a pattern that matches such headers.
 func hideCookies(header string) string {
 	start := 0
 	for cookie := range strings.SplitSeq(header, ";") {
