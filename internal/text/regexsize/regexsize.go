@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-// Max is the limit for all regular expressions of one API object.
+// Max is the largest allowed sum of Estimate over all regular expressions of one API object.
 const Max = 500_000
 
-// wideClassRE matches the classes of characters that take milliseconds to parse, because they reach beyond ASCII.
+// wideClassRE matches character classes that go beyond ASCII, such as \pL. Each takes milliseconds to parse.
 var wideClassRE = regexp.MustCompile(`\\[pP]|-\\x\{|-[^\x00-\x7f]`)
 
-// Estimate returns the approximate number of instructions of an expression, with its repetitions expanded.
+// Estimate returns roughly how many instructions a regular expression compiles to.
 func Estimate(expression string) int {
 	const wideClassSize = 2000
 	size := wideClassSize * len(wideClassRE.FindAllStringIndex(expression, -1))
-	// Only a repetition such as {100} makes the program much larger than the text, so skip parsing if there is none.
+	// Without a repetition such as {100}, the length of the text is a good enough estimate.
 	if size > Max || !strings.Contains(expression, "{") {
 		return size + len(expression)
 	}
@@ -37,7 +37,7 @@ func countInstructions(r *syntax.Regexp) int {
 		n = len(r.Rune)
 	}
 	if r.Op == syntax.OpCharClass {
-		n += len(r.Rune) / 16 // the matcher for short anchored expressions copies the class for each repetition
+		n += len(r.Rune) / 16 // package regexp may copy the class's ranges for each repetition
 	}
 
 	for _, sub := range r.Sub {
