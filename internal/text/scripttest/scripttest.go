@@ -12,17 +12,17 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-// SectionFunc handles one section of a script. For a command, it returns the output and true.
+// SectionFunc handles one section of a txtar archive. If the section is a command, it runs it and returns the output.
 type SectionFunc func(name string, text []byte) (output string, isCommand bool)
 
 // Scripts is a directory of txtar archives.
 type Scripts struct {
 	Dir        string
-	MinScripts int  // the test fails with fewer scripts, because some must have been lost
+	MinScripts int  // the test fails if Dir has fewer scripts
 	Update     bool // write the output into the scripts, and do not compare it
 }
 
-// Run runs each script as a subtest. It calls begin once per script, for the function that handles its sections.
+// Run runs each script as a subtest. At the start of each, it calls begin to get the handler for the script's sections.
 func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
 	dir, err := filepath.Abs(s.Dir) // a script may change the working directory
 	files, _ := filepath.Glob(filepath.Join(dir, "*.txtar"))
@@ -34,8 +34,8 @@ func (s Scripts) Run(t *testing.T, begin func(*testing.T) SectionFunc) {
 	}
 }
 
-// runScript passes each section of one archive to section, and compares the output of each command with the section's
-// text. With s.Update, it writes the output back to the file instead.
+// runScript runs one txtar archive. A section that is a command must contain the command's output. With s.Update,
+// runScript stores the actual output in the file instead of comparing it.
 func (s Scripts) runScript(t *testing.T, file string, section SectionFunc) {
 	archive, err := txtar.ParseFile(file)
 	if err != nil {
