@@ -84,7 +84,7 @@ func (r *Result) Finalize() {
 
 	switch {
 	case r.Fails():
-		verdictAdvice := r.Advice[min(r.adviceBeforeVerdict, len(r.Advice)):]
+		verdictAdvice := r.Advice[min(r.adviceCountAtVerdict, len(r.Advice)):]
 		r.Cause = cmp.Or(r.Cause, r.Reason)
 		r.Fix = cmp.Or(r.Fix, cmp.Or(verdictAdvice...), cmp.Or(r.Advice...))
 	case r.Doubt != "":
@@ -94,11 +94,11 @@ func (r *Result) Finalize() {
 		r.SetDiagnosis(model.Finding{})
 	}
 
-	r.hideCredentials()
+	r.redactCredentials()
 }
 
-// hideCredentials redacts every text that may quote a URL. Target keeps the real URL, because the probe requests it.
-func (r *Result) hideCredentials() {
+// redactCredentials redacts every text that may quote a URL. Target keeps the real URL, because the probe requests it.
+func (r *Result) redactCredentials() {
 	r.To = redact.URL(r.To)
 	r.Notes = redact.Texts(r.Notes)
 	r.Advice = redact.Texts(r.Advice)

@@ -43,11 +43,11 @@ var ErrInvalidQuery = errors.New("question not understood")
 // InvalidQueryf returns an error that wraps ErrInvalidQuery. Its message is the formatted text with credentials
 // redacted.
 func InvalidQueryf(format string, v ...any) error {
-	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), silentError{ErrInvalidQuery})
+	return fmt.Errorf("%s%w", redact.Text(fmt.Sprintf(format, v...)), textlessWrapper{ErrInvalidQuery})
 }
 
-// silentError wraps an error without adding its text.
-type silentError struct{ error }
+// textlessWrapper wraps an error without adding its text.
+type textlessWrapper struct{ error }
 
-func (silentError) Error() string   { return "" }
-func (u silentError) Unwrap() error { return u.error }
+func (textlessWrapper) Error() string   { return "" }
+func (u textlessWrapper) Unwrap() error { return u.error }

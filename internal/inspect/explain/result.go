@@ -101,7 +101,7 @@ type Result struct {
 	// not provide this information.
 	AdviceFromOtherPods []string `json:"-"`
 
-	adviceBeforeVerdict int // the length of Advice when the verdict was set
+	adviceCountAtVerdict int // the length of Advice when the verdict was set
 }
 
 // Lookup describes how a name was resolved.
@@ -249,7 +249,7 @@ func (r Result) ArrivalText() string {
 func (r *Result) SetVerdict(v Verdict, code model.Code, reason string, args ...any) {
 	if v != Delivered || r.Fails() {
 		r.Fault = ""
-		r.adviceBeforeVerdict = len(r.Advice)
+		r.adviceCountAtVerdict = len(r.Advice)
 		r.SetDiagnosis(model.Finding{Code: code})
 	}
 	r.Verdict = v

@@ -91,7 +91,7 @@ func ciliumPeer(p flowPeer, d netpol.Direction) string {
 // otherDeniedWorkloads returns the names and labels of the other workloads in the client's namespace that are not
 // allowed either. A suggested rule must not select them.
 func (fb *fixBuilder) otherDeniedWorkloads(
-	v view, eval evaluation, protocol model.Protocol,
+	v engineView, eval evaluation, protocol model.Protocol,
 ) (names []string, labels []netpol.Labels) {
 	client := v.from.pod
 	if client == nil {
@@ -113,7 +113,7 @@ func (fb *fixBuilder) otherDeniedWorkloads(
 
 // ingressViewsToAllow returns the views that a new ingress rule should allow. It refuses the fix if the source is
 // unknown, or is a node address that all masqueraded clients share.
-func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []view {
+func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []engineView {
 	const noNarrowRule = "no narrow rule exists: the pods see the address of a node, which stands for all clients"
 	views := eval.viewsToAllow
 	fromOutside := f.from.Pod == nil && f.from.node == ""
@@ -129,7 +129,7 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []view {
 	// With externalTrafficPolicy Local the pods would see the client's own address, so allow that address.
 	case hidesExternalClient:
 		fb.needsLocalPolicy = f.externalService.Name.String()
-		views = []view{{from: f.from, to: eval.to, port: eval.port}}
+		views = []engineView{{from: f.from, to: eval.to, port: eval.port}}
 	case sourceReplaced && !fromOutside && f.externalService != nil:
 		fb.refuse("%s that enter there; connect to the ClusterIP of the pods' own Service", noNarrowRule)
 	case sourceReplaced:

@@ -70,10 +70,10 @@ func (f flow) isTranslatedRemotely() bool {
 	return f.natNode != "" && f.from.node != "" && f.natNode != f.from.node
 }
 
-// view is a flow as one policy engine may see it. Engines differ in whether they filter before or after NAT. The first
+// engineView is a flow as one policy engine may see it. Engines differ in whether they filter before or after NAT. The first
 // view of a flow is the most likely one: that of an engine that filters forwarded packets alongside kube-proxy, as
 // kube-router does.
-type view struct {
+type engineView struct {
 	from, to   flowPeer
 	port       uint16
 	condition  string // the condition under which this view applies; empty for the first view
@@ -81,8 +81,8 @@ type view struct {
 }
 
 // egressViews returns the views of a flow that the engine on the client's node may have.
-func (p *policyCheck) egressViews(f flow) []view {
-	views := []view{{from: f.from, to: f.to, port: f.port}}
+func (p *policyCheck) egressViews(f flow) []engineView {
+	views := []engineView{{from: f.from, to: f.to, port: f.port}}
 	if p.usesCilium() {
 		return views
 	}
@@ -90,11 +90,11 @@ func (p *policyCheck) egressViews(f flow) []view {
 	if f.isTranslatedRemotely() {
 		views[0].condition = "the pod network translates the NodePorts of other nodes at the client"
 		natNode := p.nodePeerAt(f.natNode, f.originalDest.Addr())
-		beforeNAT := view{from: f.from, to: natNode, port: f.originalDest.Port()}
-		return append([]view{beforeNAT}, views...)
+		beforeNAT := engineView{from: f.from, to: natNode, port: f.originalDest.Port()}
+		return append([]engineView{beforeNAT}, views...)
 	}
 	if f.to.asRegularPod != nil {
-		views = append(views, view{from: f.from, to: *f.to.asRegularPod, port: f.port, condition: hostNetworkCondition})
+		views = append(views, engineView{from: f.from, to: *f.to.asRegularPod, port: f.port, condition: hostNetworkCondition})
 	}
 	return views
 }
@@ -104,14 +104,14 @@ const hostNetworkCondition = "pods with hostNetwork count by their labels"
 // ingressViews returns the views of a flow that the engine on the backend's node may have. A node filters before it
 // masquerades, so policies for its own pods see the original source. There is no view if the source is the pod's own
 // node, which is always allowed.
-func (e *Evaluator) ingressViews(fl flow) (views []view) {
+func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 	if e.cluster.PolicyEngine != nil {
 		return e.builtinIngressViews(fl)
 	}
 
 	ipv6 := fl.to.Addrs.Addr().Is6()
 	add := func(from flowPeer, when string) {
-		views = append(views, view{from: from, to: fl.to, port: fl.port, condition: when})
+		views = append(views, engineView{from: from, to: fl.to, port: fl.port, condition: when})
 	}
 
 	// addNode adds a node as the source. Its tunnel address is certain with flannel's VXLAN, and else a second view.
@@ -133,7 +133,7 @@ func (e *Evaluator) ingressViews(fl flow) (views []view) {
 	switch {
 	// Cilium keeps the client's identity across SNAT, and always allows the pod's own node.
 	case e.usesCilium() && (!fl.from.isNode() || fl.from.node != fl.to.node || e.cluster.FromManifests):
-		return []view{{from: fl.from, to: fl.to, port: fl.port}}
+		return []engineView{{from: fl.from, to: fl.to, port: fl.port}}
 	case e.usesCilium():
 		return nil
 	// Another node masquerades the connection, so that node appears as the source.
@@ -167,15 +167,15 @@ func (e *Evaluator) ingressViews(fl flow) (views []view) {
 // evaluation is the result of applying the policies to one direction of a flow.
 type evaluation struct {
 	netpol.Decision
-	view
+	engineView
 	direction        netpol.Direction
 	policies         []model.NetworkPolicy // the candidates; Decision.Policies has the ones that select the pod
 	doubts           []string
 	overridingPolicy model.ObjectRef // a policy with an unevaluated rule that may reverse the decision, if any
-	viewsToAllow     []view          // the views that a new policy must allow
+	viewsToAllow     []engineView    // the views that a new policy must allow
 }
 
-func (v view) connection(protocol model.Protocol) netpol.Connection {
+func (v engineView) connection(protocol model.Protocol) netpol.Connection {
 	return netpol.Connection{
 		From:     v.from.endpointSeenFrom(v.to),
 		To:       v.to.endpointSeenFrom(v.from),
@@ -187,14 +187,14 @@ func (v view) connection(protocol model.Protocol) netpol.Connection {
 // evaluateDirection applies the policies of the subject pod to the first view. It records a doubt for each other view
 // or engine that gives the opposite result.
 func (p *policyCheck) evaluateDirection(
-	direction netpol.Direction, subject flowPeer, views []view, protocol model.Protocol,
+	direction netpol.Direction, subject flowPeer, views []engineView, protocol model.Protocol,
 ) evaluation {
 	eval := evaluation{Decision: netpol.Decision{Allowed: netpol.Yes}, direction: direction}
 	if len(views) == 0 || subject.Pod == nil || subject.isVirtual {
 		return eval
 	}
 
-	eval.view = views[0]
+	eval.engineView = views[0]
 	eval.policies = p.candidatePolicies(subject.Pod)
 	eval.Decision = netpol.Decide(eval.policies, direction, eval.connection(protocol))
 	if other, ok := netpol.OverridingPolicy(eval.policies, direction, eval.connection(protocol), eval.Allowed); ok {
@@ -357,7 +357,7 @@ func (p *policyCheck) noteHostNetworkPolicies(f flow) {
 		}
 
 		direction := netpol.Egress
-		v := view{from: *end.asRegularPod, to: f.to, port: f.port}
+		v := engineView{from: *end.asRegularPod, to: f.to, port: f.port}
 		if i == 1 {
 			direction = netpol.Ingress
 			v.from, v.to = f.from, *end.asRegularPod

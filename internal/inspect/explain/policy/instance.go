@@ -54,15 +54,15 @@ func (e *Evaluator) isBuiltinProxy(o explain.Origin) bool {
 
 // builtinIngressViews returns the single view of a flow that minato's engine has on the backend's node. It returns nil
 // if the connection comes from that node itself.
-func (e *Evaluator) builtinIngressViews(fl flow) []view {
-	v := view{from: fl.from, to: fl.to, port: fl.port}
+func (e *Evaluator) builtinIngressViews(fl flow) []engineView {
+	v := engineView{from: fl.from, to: fl.to, port: fl.port}
 	switch {
 	case fl.masqueraded && fl.natNode != fl.to.node:
 		v.from = e.nodePeer(fl.natNode, fl.to.Addrs.Addr().Is6())
 	case fl.from.isNode() && fl.from.node == fl.to.node:
 		return nil
 	}
-	return []view{v}
+	return []engineView{v}
 }
 
 // virtualPodHint names the labels that a rule must select to match a built-in server. It returns "" for other peers.

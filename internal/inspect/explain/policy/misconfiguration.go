@@ -167,8 +167,8 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 	for _, pod := range e.workloadsIn(namespace) {
 		eval := evaluation{direction: netpol.Egress, policies: e.candidatePolicies(e.podPeer(&pod).Pod)}
 		// mayReach also stores its decision in eval, which the checks below read.
-		mayReach := func(server view) bool {
-			eval.view = server
+		mayReach := func(server engineView) bool {
+			eval.engineView = server
 			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
 			eval.Decision = netpol.Decide(eval.policies, netpol.Egress, eval.connection(model.UDP))
 			// A missing namespace label is reported separately.
@@ -208,17 +208,17 @@ func (e *Evaluator) dnsRuleYAML(p model.NetworkPolicy, port uint16) string {
 }
 
 // dnsServers returns a view for each server of the cluster's DNS. The caller fills in the client.
-func (e *Evaluator) dnsServers() (servers []view) {
+func (e *Evaluator) dnsServers() (servers []engineView) {
 	svc := e.cluster.Snapshot.Service(e.cluster.DNSService)
 	switch {
 	case svc == nil || len(svc.ClusterIPs) == 0 || e.cluster.FromManifests:
 	case e.cluster.PolicyEngine != nil:
-		return []view{{to: e.builtinDNS(svc.ClusterIPs[0]), port: 53}}
+		return []engineView{{to: e.builtinDNS(svc.ClusterIPs[0]), port: 53}}
 	default:
 		e.preferPodsOf(svc)
 		for b := range svc.AllBackends() {
 			if b.Protocol == model.UDP {
-				servers = append(servers, view{
+				servers = append(servers, engineView{
 					to:   e.backendPeer(explain.Backend{Addr: b.Addr, Pod: b.Pod, Node: b.NodeName}),
 					port: b.Addr.Port(),
 				})
@@ -227,7 +227,7 @@ func (e *Evaluator) dnsServers() (servers []view) {
 	}
 
 	if len(servers) == 0 {
-		return []view{{to: e.assumedDNSPeer(), port: 53}}
+		return []engineView{{to: e.assumedDNSPeer(), port: 53}}
 	}
 	return servers
 }

@@ -32,7 +32,7 @@ type ServicePort struct {
 	*Evaluator
 	service  *model.Service
 	port     model.Port
-	backends []view // one view per backend, with no client set; empty unless policies isolate every backend
+	backends []engineView // one view per backend, with no client set; empty unless policies isolate every backend
 }
 
 // ServicePort returns the checks for one port of a Service. It reads the backend pods only if the namespace has
@@ -44,14 +44,14 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 	}
 
 	e.preferPodsOf(s)
-	var backends []view
+	var backends []engineView
 	// Leave p.backends empty, which disables all checks, if any backend is no pod or is selected by no policy.
 	for b := range s.Backends(port.Name, port.Protocol) {
 		if b.Pod == "" || b.Addr.Port() == 0 {
 			return p
 		}
 
-		v := view{to: e.podPeerByName(b.Pod, b.NodeName), port: b.Addr.Port()}
+		v := engineView{to: e.podPeerByName(b.Pod, b.NodeName), port: b.Addr.Port()}
 		v.to.Addrs = hostPrefix(b.Addr.Addr())
 		if v.to.Pod == nil || len(p.admitsAnyClient(v, v.port).Policies) == 0 {
 			return p
@@ -63,12 +63,12 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 	return p
 }
 
-func (p ServicePort) admitsAnyClient(v view, port uint16) netpol.Decision {
+func (p ServicePort) admitsAnyClient(v engineView, port uint16) netpol.Decision {
 	return netpol.AdmitsAnyClient(p.candidatePolicies(v.to.Pod), v.to.Pod, port, p.port.Protocol)
 }
 
 // explainIfDenied returns ", because of POLICIES" if decide denies every backend, and "" otherwise.
-func (p ServicePort) explainIfDenied(decide func(view) netpol.Decision) (because string) {
+func (p ServicePort) explainIfDenied(decide func(engineView) netpol.Decision) (because string) {
 	var last netpol.Decision
 	for _, v := range p.backends {
 		last = decide(v)
@@ -84,11 +84,11 @@ func (p ServicePort) explainIfDenied(decide func(view) netpol.Decision) (because
 
 // explainIfClientDenied is like explainIfDenied, for the connections of one client.
 func (p ServicePort) explainIfClientDenied(client flowPeer) (because string) {
-	return p.explainIfDenied(func(v view) netpol.Decision { return p.decideIngress(client, v) })
+	return p.explainIfDenied(func(v engineView) netpol.Decision { return p.decideIngress(client, v) })
 }
 
 // decideIngress decides whether a client may reach a backend. The result is a denial only if every view is denied.
-func (p ServicePort) decideIngress(client flowPeer, v view) netpol.Decision {
+func (p ServicePort) decideIngress(client flowPeer, v engineView) netpol.Decision {
 	views := p.ingressViews(flow{from: p.withAddress(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
 	for _, v := range views { // an engine may see any of them
@@ -112,7 +112,7 @@ func (p ServicePort) explainCommand(from string) string {
 
 // DeniesAll returns an Outage if no client may reach any backend at this port.
 func (p ServicePort) DeniesAll() Outage {
-	because := p.explainIfDenied(func(v view) netpol.Decision { return p.admitsAnyClient(v, v.port) })
+	because := p.explainIfDenied(func(v engineView) netpol.Decision { return p.admitsAnyClient(v, v.port) })
 	if because == "" {
 		return Outage{}
 	}
@@ -266,7 +266,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	}
 
 	// Some external client is allowed. But a masqueraded client has its entry node's address, which may be denied.
-	because := p.explainIfDenied(func(v view) netpol.Decision {
+	because := p.explainIfDenied(func(v engineView) netpol.Decision {
 		for n := range p.cluster.Snapshot.Nodes() { // checking one other node is enough
 			if n.Name != v.to.node {
 				return p.decideIngress(flowPeer{node: n.Name}, v)

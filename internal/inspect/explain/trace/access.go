@@ -119,7 +119,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		if listsText != "" {
 			r.Notef("%s", listsText)
 			if t.APIOnly || !sources[0].IsSingleIP() {
-				t.forbidden = finding.Fixf("allow the address that the proxy's log shows")
+				t.sourceRangeDenial = finding.Fixf("allow the address that the proxy's log shows")
 			}
 		}
 		return
@@ -131,7 +131,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		finding.Fix = "keep the client's address with externalTrafficPolicy: Local"
 	}
 
-	t.forbidden = finding
+	t.sourceRangeDenial = finding
 
 	// Behind a load balancer that explain cannot see, the proxy may get a different client address.
 	trusted := cmp.Or(rule.Controller, new(model.ProxyConfig)).TrustedProxies

@@ -50,16 +50,16 @@ func (t *trace) bgpEntryNode(
 		return nil, false
 	}
 
-	entry := slices.MinFunc(usable, func(x, y explain.EntryNode) int { return t.entryRank(x) - t.entryRank(y) })
+	entry := slices.MinFunc(usable, func(x, y explain.EntryNode) int { return t.rankEntryNode(x) - t.rankEntryNode(y) })
 	t.checkRouterPath(announcement.Addr, entry)
 	return t.Snapshot.NodeByName(entry.Node), true
 }
 
 func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart }
 
-// entryRank ranks an entry node; a router most likely uses the node with the lowest rank. An established session counts
+// rankEntryNode ranks an entry node; a router most likely uses the node with the lowest rank. An established session counts
 // most, then a Ready node, then a node that is not draining.
-func (t *trace) entryRank(e explain.EntryNode) (rank int) {
+func (t *trace) rankEntryNode(e explain.EntryNode) (rank int) {
 	// Each flaw is one bit of the rank, and the first is the most significant.
 	for _, worse := range []bool{!e.HasSession(explain.SessionUp), !t.Snapshot.NodeByName(e.Node).Ready, e.Draining} {
 		rank *= 2
@@ -78,7 +78,7 @@ func (t *trace) checkRouterPath(addr netip.Addr, entry explain.EntryNode) {
 	}
 
 	t.result.Uncheckedf("whether the router accepts the route for %s, and the client's packets pass that router", addr)
-	if t.knowsClientRoutes() {
+	if t.clientIsLocalMachine() {
 		hop := t.LANClient.NextHop(addr)
 		isHop := func(p model.BGPPeer) bool { return p.Session.Addr == hop }
 		if !hop.IsValid() || !slices.ContainsFunc(t.Snapshot.LoadBalancing.Peers, isHop) {

@@ -32,7 +32,7 @@ func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, 
 		to:         to,
 		result:     &r,
 		hopResults: map[nodeHop]hopResult{},
-		from:       client{Origin: r.From, cluster: tr.Cluster, indirect: true},
+		from:       client{Origin: r.From, cluster: tr.Cluster, skipKernelState: true},
 	}
 
 	var err error
@@ -54,12 +54,12 @@ func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, 
 	return r, nil
 }
 
-// sampleSize is the number of backends per Service that a Tracer checks.
-const sampleSize = 3
+// maxSampledBackends is the number of backends per Service that a Tracer checks.
+const maxSampledBackends = 3
 
 // sampleBackends returns the first, the middle and the last backend, which are likely to differ if any do.
 func sampleBackends(backends []*model.Backend) []*model.Backend {
-	if len(backends) <= sampleSize {
+	if len(backends) <= maxSampledBackends {
 		return backends
 	}
 	return []*model.Backend{backends[0], backends[len(backends)/2], backends[len(backends)-1]}

@@ -18,15 +18,15 @@ type client struct {
 	// entryNode is the node that receives the connection from another node or through a route. It is nil if the
 	// connection starts at Origin.
 	entryNode *model.Node
-	// indirect is set if the user asked about a different connection. No kernel state is read for this one.
-	indirect bool
+	// skipKernelState is set if the user asked about a different connection. No kernel state is read for this one.
+	skipKernelState bool
 }
 
 // startsOn reports whether the connection starts on a node.
 func (c client) startsOn(n *model.Node) bool { return c.entryNode == nil && c.Node == n.Name }
 
-// isUnrouted reports whether the connection comes from the LAN, and no route leads it to a node.
-func (c client) isUnrouted() bool { return c.Kind == explain.FromLAN && c.entryNode == nil }
+// lacksRouteToCluster reports whether the connection comes from the LAN, and no route leads it to a node.
+func (c client) lacksRouteToCluster() bool { return c.Kind == explain.FromLAN && c.entryNode == nil }
 
 // ownAddr returns the client's IPv4 or IPv6 address. The result is invalid if the address is unknown.
 func (c client) ownAddr(ipv6 bool) netip.Addr {
@@ -95,7 +95,7 @@ func (c client) sourceAtBackend(
 // masqueradesHairpin reports whether a node masquerades connections from the endpoint addr to itself. A node keeps one
 // set of hairpin addresses for all Services, so every Service counts. The Service in likely is checked first, to avoid
 // the full search.
-func (c client) masqueradesHairpin(likely *model.Service, n *model.Node, addr netip.Addr) bool {
+func (c client) masqueradesHairpin(checkFirst *model.Service, n *model.Node, addr netip.Addr) bool {
 	hasHairpinIP := func(s *model.Service) bool {
 		for b := range s.AllBackends() {
 			if b.Addr.Addr() == addr {
@@ -105,7 +105,7 @@ func (c client) masqueradesHairpin(likely *model.Service, n *model.Node, addr ne
 		}
 		return false
 	}
-	return hasHairpinIP(likely) || slices.ContainsFunc(slices.Collect(c.cluster.Snapshot.Services()), hasHairpinIP)
+	return hasHairpinIP(checkFirst) || slices.ContainsFunc(slices.Collect(c.cluster.Snapshot.Services()), hasHairpinIP)
 }
 
 // describeAddr returns the client's own address of a family, or a description if it is unknown.
@@ -135,9 +135,9 @@ func (c client) egressAddr(n *model.Node, to netip.Addr) netip.Addr {
 	return cmp.Or(c.cluster.Nodes.EgressAddr(to), n.Addr(to.Is6()))
 }
 
-// passesProxyRanges applies the loadBalancerSourceRanges of the Ingress proxy's Service to a client that reaches the
+// passesProxySourceRanges applies the loadBalancerSourceRanges of the Ingress proxy's Service to a client that reaches the
 // proxy with its own address. If the proxy refuses the client, it sets the verdict and returns false.
-func (c client) passesProxyRanges(r *explain.Result, class string) bool {
+func (c client) passesProxySourceRanges(r *explain.Result, class string) bool {
 	svc := c.cluster.Snapshot.Service(model.ClassService(class))
 	if svc == nil || len(svc.SourceRanges) == 0 {
 		return true

@@ -21,9 +21,9 @@ func (t *trace) followRequestAtPod(p model.Pod) {
 	}
 }
 
-// failIfNoController handles a request to a port where nothing listens. If the request matches an Ingress that no
+// failIfNoIngressController handles a request to a port where nothing listens. If the request matches an Ingress that no
 // controller serves, it sets the verdict and returns true.
-func (t *trace) failIfNoController() bool {
+func (t *trace) failIfNoIngressController() bool {
 	if !t.APIOnly || t.to.URL == nil || t.to.URL.Port() != "" {
 		return false
 	}
@@ -42,9 +42,9 @@ func (t *trace) failIfNoController() bool {
 	return why != ""
 }
 
-// failIfUnclaimed refuses a request for an Ingress that neither minato nor another controller serves. It reports
+// failIfIngressUnclaimed refuses a request for an Ingress that neither minato nor another controller serves. It reports
 // whether it has set the verdict.
-func (t *trace) failIfUnclaimed() bool {
+func (t *trace) failIfIngressUnclaimed() bool {
 	if t.APIOnly || t.to.Ingress == nil {
 		return false
 	}
@@ -181,7 +181,7 @@ func (t *trace) noteConflictingIngresses(winner *table.Rule) {
 		for _, rule := range ing.Rules {
 			i := slices.IndexFunc(rule.Paths, func(p model.IngressPath) bool { return p.Path == winner.OriginalPath })
 			competes := ing.Name != winner.Source.ObjectName && ing.Served && ing.Canary == nil
-			if competes && rule.Host == winner.Host && i >= 0 && ing.DedicatedClass == t.reachedClass() {
+			if competes && rule.Host == winner.Host && i >= 0 && ing.DedicatedClass == t.reachedIngressClass() {
 				t.result.Notef("Ingress %s has the same host and path, for %s, but %s comes first: delete one of them",
 					ing.Name, rule.Paths[i].Backend, winner.Source)
 			}
@@ -210,10 +210,10 @@ func (t *trace) recordBackendPath(rule *table.Rule) {
 	}
 }
 
-// noteOtherClasses names the Services of other IngressClasses that serve the request's host. class is the class that
+// noteOtherIngressClasses names the Services of other IngressClasses that serve the request's host. class is the class that
 // the request has reached. If it serves the host too (hostServed), the others get a note. Otherwise the user is advised
 // to connect to them.
-func (t *trace) noteOtherClasses(class string, hostServed bool) {
+func (t *trace) noteOtherIngressClasses(class string, hostServed bool) {
 	for _, other := range t.Ingresses().ClassesServingHost(t.to) {
 		if other == class {
 			continue
@@ -248,9 +248,9 @@ func (t *trace) checkIngressAddress(ing *model.Ingress, proxySvc *model.Service)
 	}
 }
 
-// reachedClass returns the IngressClass whose dedicated address the connection has reached, or "" for the shared
+// reachedIngressClass returns the IngressClass whose dedicated address the connection has reached, or "" for the shared
 // address.
-func (t *trace) reachedClass() string {
+func (t *trace) reachedIngressClass() string {
 	if t.reachedProxyService == nil {
 		return ""
 	}

@@ -20,17 +20,17 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	t.result.Kind = frontend.Kind.String()
 	t.result.Port = frontend.PortName
 	t.endpoints = t.ServiceEndpoints(svc, t.result)
-	t.addShareEndpoints(svc, frontend)
+	t.addBackendRefEndpoints(svc, frontend)
 	t.notePendingAddress(svc)
 
-	if frontend.Kind == model.ClusterIP && t.from.isUnrouted() {
-		t.failUnrouted("a ClusterIP")
+	if frontend.Kind == model.ClusterIP && t.from.lacksRouteToCluster() {
+		t.failClusterInternalAddress("a ClusterIP")
 		adviseExternalAddresses(t.result, svc)
 		return
 	}
 
 	if t.FromManifests && svc.IsInternalGatewayService() {
-		t.followPlannedGateway(svc, frontend)
+		t.followManifestGateway(svc, frontend)
 		return
 	}
 
@@ -79,7 +79,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		t.followDSRShares(svc, frontend)
 	} else {
 		t.selectBackends(svc, frontend, node, scope)
-		t.compareKernel(svc, frontend, node, scope)
+		t.compareWithKernelRules(svc, frontend, node, scope)
 	}
 
 	// The connection has reached the backends. Continue only if they are Ingress proxies.
@@ -93,10 +93,10 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
 	// For load balancer addresses, passesSourceRanges has applied the source ranges already.
 	proxyChecksSource := frontend.Kind != model.LoadBalancer && !masqueraded && t.result.Verdict == explain.Delivered
-	if proxyChecksSource && !t.from.passesProxyRanges(t.result, t.reachedClass()) {
+	if proxyChecksSource && !t.from.passesProxySourceRanges(t.result, t.reachedIngressClass()) {
 		return
 	}
-	if !t.followStream(svc, frontend) {
+	if !t.followTCPUDPServicePort(svc, frontend) {
 		t.followRequest()
 	}
 }
@@ -236,7 +236,7 @@ func (t *trace) addDirectBackend(addr netip.AddrPort, b *model.Backend) {
 	backend.SourceReason = explain.SourceUnchanged
 
 	// Follow the address only for the original connection (hops is 0), which keeps this from recursing.
-	if !t.InPodRange(addr.Addr()) && addr.Port() != 0 && t.hops == 0 {
+	if !t.InPodRange(addr.Addr()) && addr.Port() != 0 && t.hopCount == 0 {
 		canReadSockets, _ := t.Nodes.CanReadSockets()
 		next, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, addr, t.to.Protocol)
 		// Without the node's sockets, the verdict for a hostNetwork pod would only be a guess.
@@ -295,8 +295,8 @@ func adviseExternalAddresses(r *explain.Result, s *model.Service) {
 	}
 }
 
-// addShareEndpoints adds the EndpointSlices of the Services to which the kernel forwards a port of a Gateway.
-func (t *trace) addShareEndpoints(s *model.Service, f model.Frontend) {
+// addBackendRefEndpoints adds the EndpointSlices of the Services to which the kernel forwards a port of a Gateway.
+func (t *trace) addBackendRefEndpoints(s *model.Service, f model.Frontend) {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil {
 			t.endpoints = maps.Clone(t.endpoints) // the map may be shared with other queries

@@ -54,7 +54,7 @@ func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 		nodeTrace.result = &explain.Result{From: r.From, Addr: r.Addr, Service: r.Service}
 		nodeTrace.selectBackends(svc, f, node, model.Outside)
 		if i < explain.MaxLines { // on a cluster, each node costs a request
-			nodeTrace.compareKernel(svc, f, node, model.Outside)
+			nodeTrace.compareWithKernelRules(svc, f, node, model.Outside)
 		} else {
 			r.Uncheckedf("the kernels of more than %d nodes; `minato diff` compares all", explain.MaxLines)
 		}

@@ -16,18 +16,18 @@ import (
 	"minato/internal/model"
 )
 
-// stages are the steps of a trace. They run in order, until one of them finds the query invalid and sets trace.err.
-var stages = [...]func(*trace){
+// traceStages are the steps of a trace. They run in order, until one of them finds the query invalid and sets trace.err.
+var traceStages = [...]func(*trace){
 	func(t *trace) { t.err = t.followConnection() },
 	(*trace).noteOtherRoutes,
 	(*trace).recordUnroutedHost,
 	(*trace).applyPolicies,
 	(*trace).checkBackendPorts,
-	(*trace).checkReportedFailures,
+	(*trace).checkReportedBackendFailures,
 	func(t *trace) {
 		networkCheck{Cluster: t.Cluster, result: t.result, kernelQueried: t.kernelQueried}.run()
 	},
-	(*trace).describeClient,
+	(*trace).recordProbeTarget,
 	(*trace).checkHTTPProxyEnv,
 }
 
@@ -72,7 +72,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 		hopResults: map[nodeHop]hopResult{},
 	}
 
-	for _, stage := range stages {
+	for _, stage := range traceStages {
 		stage(t)
 		if t.err != nil {
 			return nil, t.err
@@ -81,7 +81,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 
 	// For a failure, the only doubt that remains is evidence that the connection works anyway.
 	if r.Verdict != explain.Delivered {
-		r.Doubt = t.contradiction
+		r.Doubt = t.evidenceOfSuccess
 	}
 	return t, nil
 }
@@ -96,7 +96,7 @@ func (t *trace) followConnection() error {
 	}
 
 	switch {
-	case t.failIfUnclaimed():
+	case t.failIfIngressUnclaimed():
 		return nil
 	case t.startsAtIngressController():
 		t.result.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
@@ -126,7 +126,7 @@ func (t *trace) startsAtIngressController() bool {
 		return true
 	}
 	// Manifests have no DNS records, so assume that an external client's host name leads to the controller.
-	if t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.namesService() {
+	if t.FromManifests && t.from.Kind == explain.FromLAN && t.to.Name != "" && !t.destinationIsServiceName() {
 		return true
 	}
 	return t.RoutePlan("").Explain(t.to.URL.Hostname(), "/", t.to.UsesTLS()).Host != ""
@@ -142,7 +142,7 @@ func (t *trace) applyPolicies() {
 
 	follow := func(to netip.AddrPort, p model.Protocol) (*explain.Result, error) {
 		query := trace{Cluster: t.Cluster, hopResults: map[nodeHop]hopResult{}}
-		return query.traceNextConnection(client{Origin: t.result.From, cluster: t.Cluster, indirect: true}, to, p)
+		return query.traceNextConnection(client{Origin: t.result.From, cluster: t.Cluster, skipKernelState: true}, to, p)
 	}
 	if t.Pods != nil {
 		if t.evaluator == nil {
@@ -152,20 +152,20 @@ func (t *trace) applyPolicies() {
 	}
 }
 
-// describeClient records what a real client would request, so that a probe can do the same.
-func (t *trace) describeClient() {
+// recordProbeTarget records what a real client would request, so that a probe can do the same.
+func (t *trace) recordProbeTarget() {
 	r := t.result
 	r.Target = explain.ClientTarget{
 		Name:              t.to.Name,
 		Port:              t.to.Port,
 		URL:               t.to.URL,
 		AlternateNodePort: t.alternateNodePort(),
-		LastHop:           t.hop,
+		LastHop:           t.backendHop,
 		IsInstance:        !t.APIOnly,
 		IsInCluster:       t.staysInCluster,
 		SignInLoop:        t.signInLoop,
-		H2C:               t.h2c,
-		Forbidden:         t.forbidden,
+		H2C:               t.backendDeclaresH2C,
+		Forbidden:         t.sourceRangeDenial,
 	}
 
 	if t.to.URL != nil {

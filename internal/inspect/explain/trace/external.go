@@ -24,11 +24,11 @@ func (t *trace) notePendingAddress(s *model.Service) {
 // preference. It returns false if the Service has none of them.
 func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 	isExposed := svc.Type == model.TypeLoadBalancer || svc.Type == model.TypeNodePort
-	if !isExposed || len(svc.Ports) == 0 || t.usedExternalAddress {
+	if !isExposed || len(svc.Ports) == 0 || t.triedExternalAddress {
 		return false, nil
 	}
 
-	t.usedExternalAddress = true
+	t.triedExternalAddress = true
 	port, err := t.resolveServicePort(svc)
 	if err != nil {
 		return true, err
@@ -38,7 +38,7 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 	if !ok {
 		t.result.Service = svc.Name.String()
 		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", svc.Name, port, t.result.Protocol)
-		advisePort(t.result, svc, port)
+		adviseOnMissingPort(t.result, svc, port)
 		return true, nil
 	}
 
@@ -58,7 +58,7 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 		return true, nil
 	}
 
-	n := t.nodeWithBackend(svc)
+	n := t.likelyEntryNode(svc)
 	if n == nil || len(svc.ClusterIPs) == 0 || !n.Addr(svc.ClusterIPs[0].Is6()).IsValid() || p.NodePort == 0 {
 		return false, nil
 	}
@@ -123,8 +123,8 @@ func (t *trace) followExternalBalancer(svc *model.Service, port model.Port) bool
 	return false
 }
 
-// nodeWithBackend returns a node that a load balancer's health checks would choose.
-func (t *trace) nodeWithBackend(s *model.Service) *model.Node {
+// likelyEntryNode returns a node that a load balancer's health checks would choose.
+func (t *trace) likelyEntryNode(s *model.Service) *model.Node {
 	for b := range s.AllBackends() {
 		if n := t.Snapshot.NodeByName(b.NodeName); b.Ready && n != nil && s.ExternalTrafficPolicy == model.Local {
 			return n
@@ -151,7 +151,7 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 		if n := t.Snapshot.NodeByName(holder); n != nil {
 			return n
 		}
-		if f.Kind == model.ExternalIP && t.knowsClientRoutes() {
+		if f.Kind == model.ExternalIP && t.clientIsLocalMachine() {
 			t.result.Drop(model.AddressUnreachable,
 				"no node has the address %s, and nothing routes it to one: Kubernetes does not announce "+
 					"externalIPs", addr)
@@ -161,7 +161,7 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 	}
 
 	// As a last resort, assume a node that a load balancer would choose.
-	n := t.nodeWithBackend(svc)
+	n := t.likelyEntryNode(svc)
 	if n == nil {
 		return nil
 	}
@@ -178,8 +178,8 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 	return n
 }
 
-// knowsClientRoutes reports whether the client is the local machine, whose routing table explain can read.
-func (t *trace) knowsClientRoutes() bool { return slices.Contains(t.LANAddrs, t.from.Addr) }
+// clientIsLocalMachine reports whether the client is the local machine, whose routing table explain can read.
+func (t *trace) clientIsLocalMachine() bool { return slices.Contains(t.LANAddrs, t.from.Addr) }
 
 // announcingNode returns the node that answers ARP or NDP for a load balancer address. If the address is unreachable,
 // it drops the connection and returns nil.
@@ -206,7 +206,7 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 
 	why, advice, certain := t.LoadBalancers().DiagnoseUnreachable(svc, announcement)
 	switch {
-	case certain || (why != "" && t.knowsClientRoutes()):
+	case certain || (why != "" && t.clientIsLocalMachine()):
 		t.result.Drop(model.AddressUnreachable, "%s", why)
 		t.result.Advice = append(t.result.Advice, advice...)
 		return nil
@@ -235,8 +235,8 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 	return t.Snapshot.NodeByName(announcement.Node)
 }
 
-// unroutedVerdict returns the outcome of a connection to a virtual address that no machine has.
-func (t *trace) unroutedVerdict(a netip.Addr) (v explain.Verdict, how string) {
+// verdictForVirtualAddress returns the outcome of a connection to a virtual address that no machine has.
+func (t *trace) verdictForVirtualAddress(a netip.Addr) (v explain.Verdict, how string) {
 	refuses, err := t.LANClient.Refuses(a)
 	switch {
 	case err != nil:
@@ -250,7 +250,7 @@ func (t *trace) unroutedVerdict(a netip.Addr) (v explain.Verdict, how string) {
 // routedEntryNode returns the node through which the local machine routes a pod or Service address, or nil if there is
 // no such route.
 func (t *trace) routedEntryNode(a netip.Addr) *model.Node {
-	if t.from.Kind != explain.FromLAN || !t.knowsClientRoutes() {
+	if t.from.Kind != explain.FromLAN || !t.clientIsLocalMachine() {
 		return nil
 	}
 	if !t.InServiceRange(a) && !t.InPodRange(a) && t.ServiceByAddr(a) == nil {
@@ -262,11 +262,11 @@ func (t *trace) routedEntryNode(a netip.Addr) *model.Node {
 	return nil
 }
 
-// failUnrouted fails a connection from the LAN to a cluster-internal address. The description of the address, such as
+// failClusterInternalAddress fails a connection from the LAN to a cluster-internal address. The description of the address, such as
 // "a ClusterIP", becomes part of the reason.
-func (t *trace) failUnrouted(description string) {
+func (t *trace) failClusterInternalAddress(description string) {
 	addr := t.result.Addr.Addr()
-	verdict, how := t.unroutedVerdict(addr)
+	verdict, how := t.verdictForVirtualAddress(addr)
 	t.result.SetVerdict(verdict, model.AddressInternal,
 		"%s is %s: only pods and nodes of the cluster can reach it, and %s", addr, description, how)
 }

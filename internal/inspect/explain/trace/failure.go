@@ -13,9 +13,9 @@ import (
 // client-go rate-limits a repeating Event.
 const maxFailureAge = 6 * time.Minute
 
-// checkReportedFailures adds a doubt to a delivered request if a proxy recently reported that one of its backends did
+// checkReportedBackendFailures adds a doubt to a delivered request if a proxy recently reported that one of its backends did
 // not respond.
-func (t *trace) checkReportedFailures() {
+func (t *trace) checkReportedBackendFailures() {
 	r := t.result
 	var source model.ObjectRef
 	backends := t.result.Backends

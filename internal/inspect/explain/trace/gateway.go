@@ -43,7 +43,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	t.result.Gateway = gt.path
 	defer gt.listUnattachedRoutes()
 
-	gt.addAssumptions(g.Ref)
+	gt.addUncheckedAssumptions(g.Ref)
 	if gt.listener != nil {
 		gt.path.Listener = gt.listener.Ref.Name
 		gt.path.ListenerText = route.DescribeListener(gt.listener)
@@ -70,7 +70,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	if t.result.Verdict != explain.Delivered && !byKernel {
 		return
 	}
-	if !gt.checkAccepted() || !gt.checkListener(port) || gt.failIfRouteDisplaced() {
+	if !gt.checkAccepted() || !gt.checkListener(port) || gt.failIfOlderRouteWins() {
 		return
 	}
 
@@ -84,11 +84,11 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		gt.path.Filters = route.DescribeFilters(match.Rule.Spec)
 		gt.path.Location = match.Location
 		gt.path.Path = match.Path
-		gt.addAssumptions(match.Rule.Source)
+		gt.addUncheckedAssumptions(match.Rule.Source)
 	}
 
 	if byKernel {
-		gt.addKernelRoute(match)
+		gt.addKernelForwardedRoute(match)
 		return
 	}
 
@@ -112,10 +112,10 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	// Save the redirect and the route for later stages, and look for paths that were meant as patterns.
 	t.redirectLocation = match.Location
 	if match.Rule != nil && t.to.URL != nil {
-		t.hop.Object = match.Rule.Source.String()
-		t.checkLiteralPatterns(match.Rules, match.Rule.Rule)
+		t.backendHop.Object = match.Rule.Source.String()
+		t.checkPathsMeantAsPatterns(match.Rules, match.Rule.Rule)
 	} else if t.to.URL != nil && match.Status == 404 {
-		t.checkLiteralPatterns(match.Rules, nil)
+		t.checkPathsMeantAsPatterns(match.Rules, nil)
 	}
 }
 
@@ -195,7 +195,7 @@ func (gt gatewayTrace) checkCertificate() {
 		req.Certificate = "that of the backend, which terminates TLS itself"
 	case gt.APIOnly || len(gt.listener.Certificates) == 0:
 		gt.result.Uncheckedf("the certificate for %s, because explain reads no Secrets", req.Host)
-		gt.addAssumptions(facts.ListenerAssumptionKey(gt.listener.Ref))
+		gt.addUncheckedAssumptions(facts.ListenerAssumptionKey(gt.listener.Ref))
 	default:
 		// If no certificate covers the host (i is -1), the client gets the first one.
 		req.Certificate = "a certificate for " + strings.Join(gt.listener.Certificates[max(i, 0)].Names, ", ")
@@ -284,7 +284,7 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 		if why := gt.conditions.UnknownBackendReason(gt.conditions.IsManaged(gt.gateway), s.RouteBackend); why != "" {
 			uncheckedBackend = share.Backend
 			r.Uncheckedf("backend %s: %s", share.Backend, why)
-		} else if problem, finding := gt.addBackends(match.Rule.Source, s, node); problem != "" {
+		} else if problem, finding := gt.addBackendRef(match.Rule.Source, s, node); problem != "" {
 			share.Problem = problem
 			rootCause = cmp.Or(rootCause, finding)
 			failedFraction += s.Fraction
@@ -327,9 +327,9 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 	}
 }
 
-// addBackends adds the endpoints of one backendRef. If there are none, it adds advice and returns the reason and its
+// addBackendRef adds the endpoints of one backendRef. If there are none, it adds advice and returns the reason and its
 // diagnosis.
-func (gt gatewayTrace) addBackends(
+func (gt gatewayTrace) addBackendRef(
 	source model.ObjectRef, share route.BackendShare, node string,
 ) (problem string, finding model.Finding) {
 	// A backendRef without a pool could not be resolved.
@@ -350,9 +350,9 @@ func (gt gatewayTrace) addBackends(
 		service: service,
 		start:   len(req.Backends),
 		end:     len(req.Backends) + len(share.Pool.Backends),
-		hop:     gt.hopTo(source, share),
+		hop:     gt.describeBackendHop(source, share),
 	})
-	gt.hop = gt.backendGroups[0].hop
+	gt.backendHop = gt.backendGroups[0].hop
 
 	for _, b := range share.Pool.Backends {
 		backend := endpoints.DescribeBackend(b.Addr, b)
@@ -378,9 +378,9 @@ func (gt gatewayTrace) addBackends(
 	return fmt.Sprintf("Service %s has no ready backend", share.Service), finding
 }
 
-// hopTo describes the proxy's connections to the endpoints of one backendRef. It returns the zero Hop unless they carry
+// describeBackendHop describes the proxy's connections to the endpoints of one backendRef. It returns the zero Hop unless they carry
 // HTTP or passed-through TLS.
-func (gt gatewayTrace) hopTo(source model.ObjectRef, s route.BackendShare) explain.Hop {
+func (gt gatewayTrace) describeBackendHop(source model.ObjectRef, s route.BackendShare) explain.Hop {
 	switch {
 	case gt.listener.Passthrough:
 		return explain.Hop{Sender: explain.SenderPassthrough, Protocol: explain.TLS, Object: source.String()}
@@ -395,8 +395,8 @@ func (gt gatewayTrace) hopTo(source model.ObjectRef, s route.BackendShare) expla
 	}
 }
 
-// addKernelRoute adds the matched route to the result of a connection that the kernel forwards without a proxy.
-func (gt gatewayTrace) addKernelRoute(match route.GatewayExplanation) {
+// addKernelForwardedRoute adds the matched route to the result of a connection that the kernel forwards without a proxy.
+func (gt gatewayTrace) addKernelForwardedRoute(match route.GatewayExplanation) {
 	if match.Rule == nil {
 		gt.result.Advice = nil
 		gt.result.SetVerdict(gt.result.Verdict, model.RouteMissing, "no route is attached to %s", gt.listener.Ref)

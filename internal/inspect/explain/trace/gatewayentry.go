@@ -26,13 +26,13 @@ func (t *trace) startAtGateway() (done bool, err error) {
 
 	// If minato's own DNS is available, the lookup decides. A plain name from inside the cluster may be a Service.
 	mayBeService := t.to.URL == nil && t.from.Kind != explain.FromLAN
-	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.hasClusterName() || mayBeService {
+	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.hasClusterLocalName() || mayBeService {
 		return false, nil
 	}
 
 	// Manifests have no DNS records, so for an external client even a route without hostnames counts.
 	minMatch := cause.MatchHostname
-	if t.FromManifests && t.from.Kind == explain.FromLAN && !t.namesService() {
+	if t.FromManifests && t.from.Kind == explain.FromLAN && !t.destinationIsServiceName() {
 		minMatch = cause.MatchAnyHost
 	}
 
@@ -49,9 +49,9 @@ func (t *trace) startAtGateway() (done bool, err error) {
 	byAddress = gateways.RankByMatch(byAddress, t.to, cause.MatchNone)
 	// The Gateway at the host's address wins, unless only an Ingress has rules for the host.
 	switch {
-	case len(byAddress) > 0 && (gateways.MatchScore(byAddress[0], t.to) >= cause.MatchRoute || !t.hasIngress(t.to)):
+	case len(byAddress) > 0 && (gateways.MatchScore(byAddress[0], t.to) >= cause.MatchRoute || !t.hasIngressForHost(t.to)):
 		return true, t.enterGateway(byAddress[0])
-	case t.hasIngress(t.to), t.needsClusterDNS(byHost):
+	case t.hasIngressForHost(t.to), t.targetsInternalGateway(byHost):
 		return false, nil
 	case len(byHost) > 0 && byHost[0].Served:
 		return true, t.enterGateway(byHost[0])
@@ -59,36 +59,36 @@ func (t *trace) startAtGateway() (done bool, err error) {
 	return t.failIfRoutesOrphaned(), nil
 }
 
-// needsClusterDNS reports whether a client in the cluster targets an internal Gateway. No external DNS points at such a
+// targetsInternalGateway reports whether a client in the cluster targets an internal Gateway. No external DNS points at such a
 // Gateway, so assuming that the name resolves would hide a missing or wrong ExternalName Service.
-func (t *trace) needsClusterDNS(candidates []*model.Gateway) bool {
+func (t *trace) targetsInternalGateway(candidates []*model.Gateway) bool {
 	return len(candidates) > 0 && candidates[0].IsInternal() && t.from.Kind != explain.FromLAN
 }
 
-// hasClusterName reports whether the destination has a name that only the cluster's DNS can answer for.
-func (t *trace) hasClusterName() bool {
+// hasClusterLocalName reports whether the destination has a name that only the cluster's DNS can answer for.
+func (t *trace) hasClusterLocalName() bool {
 	host := t.to.Host()
 	return strings.HasSuffix(host, "."+t.Zone.Domain) || strings.HasSuffix(host, ".svc") || t.NamespaceFromFQDN(host) != ""
 }
 
-// namesService reports whether the destination is the name of a Service, as seen from the query's namespace.
-func (t *trace) namesService() bool { return lookup.IntendedService(t.World, t.to) != nil }
+// destinationIsServiceName reports whether the destination is the name of a Service, as seen from the query's namespace.
+func (t *trace) destinationIsServiceName() bool { return lookup.IntendedService(t.World, t.to) != nil }
 
 // fallBackToGateway continues at a Gateway if the name does not resolve but is the host name of a route.
 func (t *trace) fallBackToGateway() error {
 	dnsUnreachable := t.result.Lookup.Resolver != "" && len(t.result.Lookup.Steps) == 0 // the client cannot reach its DNS
-	if t.result.Verdict != explain.NoSuchName || t.result.Service != "" || dnsUnreachable || t.hasClusterName() {
+	if t.result.Verdict != explain.NoSuchName || t.result.Service != "" || dnsUnreachable || t.hasClusterLocalName() {
 		return nil
 	}
 
 	minMatch := cause.MatchHostname
-	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") && !t.namesService() {
+	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") && !t.destinationIsServiceName() {
 		minMatch = cause.MatchAnyHost
 	}
 
 	candidates := t.Gateways().ByHost(t.to, minMatch)
 	before := *t.result
-	if t.needsClusterDNS(candidates) {
+	if t.targetsInternalGateway(candidates) {
 		t.result.Advise("to give %s this name, create an ExternalName Service for %s", candidates[0].Ref,
 			t.ServiceFQDN(model.GatewayService(candidates[0].Ref.ObjectName)))
 		return nil
@@ -166,9 +166,9 @@ func adviseInternalGateway(r *explain.Result) {
 		model.InternalParameter)
 }
 
-// followPlannedGateway skips from the synthetic Service of a Gateway straight to its listener, because manifests do not
+// followManifestGateway skips from the synthetic Service of a Gateway straight to its listener, because manifests do not
 // say where the proxies run.
-func (t *trace) followPlannedGateway(s *model.Service, f model.Frontend) {
+func (t *trace) followManifestGateway(s *model.Service, f model.Frontend) {
 	t.result.Kind = "" // no kernel has chosen a backend
 	t.result.Deliver("Service %s leads to its Gateway", s.Name)
 	if !t.BulkMode {
@@ -229,7 +229,7 @@ func (t *trace) followGatewayService(svc *model.Service, f model.Frontend) bool 
 	g := t.chooseGateway(candidates, to)
 
 	// A proxy may serve both Ingresses and Gateways. An Ingress for the host wins unless a route matches too.
-	if t.Ingresses().IsProxyService(svc) && gateways.MatchScore(g, to) < cause.MatchRoute && t.hasIngress(to) {
+	if t.Ingresses().IsProxyService(svc) && gateways.MatchScore(g, to) < cause.MatchRoute && t.hasIngressForHost(to) {
 		return false
 	}
 
@@ -269,7 +269,7 @@ func (t *trace) followGatewayAddress() (done bool) {
 	if svc != nil {
 		candidates = gateways.ByProxyService(svc)
 	}
-	if len(candidates) == 0 || t.hops > 0 {
+	if len(candidates) == 0 || t.hopCount > 0 {
 		return false
 	}
 
@@ -324,13 +324,13 @@ func (t *trace) noteOtherRoutes() {
 		}
 	}
 
-	if t.result.Gateway != nil && t.hasIngress(t.to) {
+	if t.result.Gateway != nil && t.hasIngressForHost(t.to) {
 		t.result.Notef("an Ingress has rules for %s too, and the address of the name decides", t.to.Host())
 	}
 }
 
-// hasIngress reports whether an Ingress has rules for the host of a URL.
-func (t *trace) hasIngress(to explain.Destination) bool {
+// hasIngressForHost reports whether an Ingress has rules for the host of a URL.
+func (t *trace) hasIngressForHost(to explain.Destination) bool {
 	return len(t.Ingresses().ClassesServingHost(to)) > 0
 }
 

@@ -131,9 +131,9 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 	}
 }
 
-// failIfRouteDisplaced refuses the connection and returns true if the query names a route that loses its listener to an
+// failIfOlderRouteWins refuses the connection and returns true if the query names a route that loses its listener to an
 // older route.
-func (gt gatewayTrace) failIfRouteDisplaced() bool {
+func (gt gatewayTrace) failIfOlderRouteWins() bool {
 	why, advice := cause.DiagnoseListenerConflict(gt.to.Route, gt.gateway, gt.listener)
 	if why == "" {
 		return false
@@ -241,13 +241,13 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 		}
 
 		add(parent.Ref.String(), why, advice...)
-		t.addAssumptions(parent.Ref.ObjectRef)
+		t.addUncheckedAssumptions(parent.Ref.ObjectRef)
 		// Another controller may have accepted the route anyway, which contradicts the computed failure.
 		if c, ok := t.Conditions().ParentConditions(r, parent).Get(model.Accepted); ok && t.APIOnly {
 			path.ReportedConditions = append(path.ReportedConditions,
 				fmt.Sprintf("%s: %s", r.Ref, cause.FormatCondition(c, r.Generation)))
 			if c.True {
-				t.contradiction = fmt.Sprintf("the controller reports that it has accepted %s", r.Ref)
+				t.evidenceOfSuccess = fmt.Sprintf("the controller reports that it has accepted %s", r.Ref)
 			}
 		}
 	}

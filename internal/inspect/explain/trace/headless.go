@@ -56,7 +56,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 		listed[addr] = true
 		total++
 		if readyBackend := readyByAddr[addr]; readyBackend != nil {
-			if !t.BulkMode || len(t.result.Backends) < sampleSize {
+			if !t.BulkMode || len(t.result.Backends) < maxSampledBackends {
 				t.addDirectBackend(netip.AddrPortFrom(addr, cmp.Or(port, readyBackend.Addr.Port())), readyBackend)
 			}
 			continue
@@ -76,7 +76,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 	t.result.EqualizeProbabilities()
 	if len(t.result.Backends) == 0 {
 		t.result.FailLookup(model.NoEndpoints, "Service %s is headless, and %s: its name gives no address",
-			svc.Name, describeUnready(total))
+			svc.Name, describeUnreadyEndpoints(total))
 		t.result.SetRootCause(t.DiagnoseNoBackends(svc, nil, t.endpoints, t.result))
 		if total > 0 && !svc.PublishNotReady {
 			t.result.Advise("set publishNotReadyAddresses: true if the name must resolve before the pods are ready")
@@ -94,7 +94,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 	t.result.FailIfNoBackendAnswers()
 }
 
-func describeUnready(n int) string {
+func describeUnreadyEndpoints(n int) string {
 	if n == 0 {
 		return "has no endpoint"
 	}

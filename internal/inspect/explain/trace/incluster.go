@@ -16,7 +16,7 @@ func (t *trace) staysInCluster() bool {
 	if req := r.HTTP; req != nil {
 		// Without backends, a proxy that neither fails nor redirects may forward to an ExternalName.
 		mayLeaveCluster := len(req.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.redirectLocation == ""
-		if mayLeaveCluster || !t.arePods(req.Backends, t.targetPortService, portChosenByService) {
+		if mayLeaveCluster || !t.allBackendsArePods(req.Backends, t.targetPortService, portChosenByService) {
 			return false
 		}
 	}
@@ -27,7 +27,7 @@ func (t *trace) staysInCluster() bool {
 	// Without an address, the trace has started at a proxy, or has resolved a headless Service to its pods.
 	case !addr.IsValid():
 		return (r.HTTP != nil && len(r.Backends) == 0) ||
-			(len(r.Backends) > 0 && t.arePods(r.Backends, svc, portChosenByClient))
+			(len(r.Backends) > 0 && t.allBackendsArePods(r.Backends, svc, portChosenByClient))
 	case !addr.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
 	// Without backends, only the Ingress proxy at a node's own port is known to be in the cluster.
@@ -45,19 +45,19 @@ func (t *trace) staysInCluster() bool {
 		})
 	}
 	// The Service has chosen the port if the connection has passed a frontend, which sets Kind.
-	return t.arePods(backends, svc, r.Kind != "")
+	return t.allBackendsArePods(backends, svc, r.Kind != "")
 }
 
-// Values for the portFromService argument of arePods.
+// Values for the portFromService argument of allBackendsArePods.
 const (
 	portChosenByService = true
 	portChosenByClient  = false
 )
 
-// arePods reports whether every backend has the address of the pod that it names. This needs checking because an
+// allBackendsArePods reports whether every backend has the address of the pod that it names. This needs checking because an
 // EndpointSlice can name any pod. A hostNetwork pod counts only if the Service selects it and has chosen the port. The
 // Service may be nil.
-func (t *trace) arePods(backends []explain.Backend, svc *model.Service, portFromService bool) bool {
+func (t *trace) allBackendsArePods(backends []explain.Backend, svc *model.Service, portFromService bool) bool {
 	if len(backends) == 0 {
 		return true
 	}
@@ -73,5 +73,5 @@ func (t *trace) arePods(backends []explain.Backend, svc *model.Service, portFrom
 
 // isKnownHost reports whether host is an IP address, has an Ingress rule or a route, or resolves in the cluster's DNS.
 func (t *trace) isKnownHost(host string) bool {
-	return cause.IsIPAddress(host) || t.hasHostRules(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
+	return cause.IsIPAddress(host) || t.hasRulesForHost(host) || lookup.ResolvesInCluster(t.Cluster, t.from.Origin, host)
 }

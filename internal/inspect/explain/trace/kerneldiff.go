@@ -13,15 +13,15 @@ import (
 	"minato/internal/text/plural"
 )
 
-// compareKernel reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
+// compareWithKernelRules reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
 // kernel, because the packets do too. It also adds the kernel's counters, draining backends and session affinity.
-func (t *trace) compareKernel(svc *model.Service, f model.Frontend, node *model.Node, scope model.Scope) {
+func (t *trace) compareWithKernelRules(svc *model.Service, f model.Frontend, node *model.Node, scope model.Scope) {
 	client := t.from.ownAddr(t.result.Addr.Addr().Is6())
 	nodePort := f.Kind == model.NodePort
 
 	var kernel explain.KernelState
 	err := explain.ErrNotVisible
-	if !t.from.indirect {
+	if !t.from.skipKernelState {
 		frontend := explain.Frontend{
 			Service:  svc.Name,
 			Scope:    scope,

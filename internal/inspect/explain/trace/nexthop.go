@@ -71,11 +71,11 @@ func (t *trace) followEndpoint(
 			"address of "+
 			"a pod or a machine", owner.Name)
 	case owner != nil:
-		v, _ := t.unroutedVerdict(to)
+		v, _ := t.verdictForVirtualAddress(to)
 		return v, fmt.Sprintf("it is an address of Service %s, and an endpoint must be the address of a pod or a machine",
 			owner.Name)
 	case t.InServiceRange(to):
-		v, _ := t.unroutedVerdict(to)
+		v, _ := t.verdictForVirtualAddress(to)
 		return v, "it is in the range of ClusterIPs, and an endpoint must be the address of a pod or a machine"
 	case len(node.Addrs) > 0 && !node.Addr(to.Is6()).IsValid():
 		return explain.Refused, fmt.Sprintf("%s has no address of %s to go there", node.Name, explain.FamilyName(to))
@@ -85,10 +85,10 @@ func (t *trace) followEndpoint(
 
 // nodeHop is a connection from one node to another.
 type nodeHop struct {
-	// from and into are node names.
-	from, into string
-	to         netip.AddrPort
-	depth      int // number of earlier hops
+	// fromNode and into are node names.
+	fromNode, toNode string
+	destination      netip.AddrPort
+	depth            int // number of earlier hops
 }
 
 // hopResult is the cached outcome of a nodeHop.
@@ -100,11 +100,11 @@ type hopResult struct {
 // followNodeHop follows a connection to another node, which applies its own Services. Each hop is followed only once:
 // if the endpoints of a Service are its own NodePorts, the number of paths multiplies with every hop.
 func (t *trace) followNodeHop(from, into *model.Node, addr netip.AddrPort) (v explain.Verdict, why string) {
-	if t.hops >= maxHops {
+	if t.hopCount >= maxHops {
 		return explain.Dropped, "the connection runs in a circle, because endpoints of Services lead back to the Services"
 	}
 
-	hop := nodeHop{from: from.Name, into: into.Name, to: addr, depth: t.hops}
+	hop := nodeHop{fromNode: from.Name, toNode: into.Name, destination: addr, depth: t.hopCount}
 	if cached, ok := t.hopResults[hop]; ok {
 		return cached.verdict, cached.reason
 	}
@@ -112,10 +112,10 @@ func (t *trace) followNodeHop(from, into *model.Node, addr netip.AddrPort) (v ex
 
 	origin := explain.Origin{Kind: explain.FromNode, Name: from.Name, Node: from.Name, Addr: from.Addr(addr.Addr().Is6())}
 	r, err := t.traceNextConnection(client{
-		Origin:    origin,
-		cluster:   t.Cluster,
-		entryNode: into,
-		indirect:  true,
+		Origin:          origin,
+		cluster:         t.Cluster,
+		entryNode:       into,
+		skipKernelState: true,
 	}, addr, t.to.Protocol)
 	if err != nil {
 		return explain.Dropped, err.Error()

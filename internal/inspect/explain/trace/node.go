@@ -18,13 +18,13 @@ func (t *trace) followNodeAddress(node *model.Node) {
 	if t.followHostPort(node) {
 		return
 	}
-	if model.IsClassTargetPort(int(addr.Port())) && t.followClassPort(node) {
+	if model.IsClassTargetPort(int(addr.Port())) && t.followIngressClassPort(node) {
 		return
 	}
 
 	if t.isIngressProxyPort(addr.Port()) {
 		t.result.Deliver("the Ingress proxy of %s answers on ports 80 and 443", node.Name)
-		if t.from.passesProxyRanges(t.result, "") {
+		if t.from.passesProxySourceRanges(t.result, "") {
 			t.followRequest()
 		}
 		return
@@ -35,7 +35,7 @@ func (t *trace) followNodeAddress(node *model.Node) {
 	for _, p := range model.SystemPorts() {
 		if p.Port == addr.Port() && p.Protocol == t.to.Protocol && (listens || !known) && !t.APIOnly {
 			t.result.Deliver("%s/%s belongs to the cluster itself, for %s: no Service can have it", addr, p.Protocol, p.Owner)
-			t.setHostBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
+			t.setMachineAsBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
 			return
 		}
 	}
@@ -44,7 +44,7 @@ func (t *trace) followNodeAddress(node *model.Node) {
 	case listens:
 		t.result.Deliver("no Service has NodePort %d/%s, but a program on %s itself listens there", addr.Port(),
 			t.result.Protocol, node.Name)
-		t.setHostBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
+		t.setMachineAsBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
 		t.noteHostNetworkPods(node)
 		return
 	case known:
@@ -57,14 +57,14 @@ func (t *trace) followNodeAddress(node *model.Node) {
 	case addr.Port() == kubeletPort || t.FindBackend(func(b *model.Backend) bool { return b.Addr == addr }) != nil:
 		t.result.Deliver("no Service has NodePort %d/%s, but it is a port of %s itself",
 			addr.Port(), t.result.Protocol, node.Name)
-		t.setHostBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
+		t.setMachineAsBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
 		return
 	case t.noteHostNetworkPods(node):
 		t.result.Deliver("no Service has NodePort %d/%s, but a pod in the network of %s declares the port", addr.Port(),
 			t.result.Protocol, node.Name)
-		t.setHostBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
+		t.setMachineAsBackend(t.from.describeAddr(addr.Addr().Is6()), explain.SourceUnchanged)
 		return
-	case t.failIfNoController():
+	case t.failIfNoIngressController():
 		return
 	default:
 		t.result.Uncheckedf("whether a program on %s itself listens at port %d", node.Name, addr.Port())
@@ -155,7 +155,7 @@ func (t *trace) followLoopback() {
 		}
 		if listens, _ := t.nodeListens(n, addr); listens {
 			t.result.Deliver("a program on %s itself listens there", n.Name)
-			t.setHostBackend(addr.Addr().String(), explain.SourceUnchanged)
+			t.setMachineAsBackend(addr.Addr().String(), explain.SourceUnchanged)
 			return
 		}
 	}
@@ -200,9 +200,9 @@ func (t *trace) deliverToOwnPod() bool {
 	return true
 }
 
-// followClassPort handles a connection to a port on which a node's proxy listens for an IngressClass with a dedicated
+// followIngressClassPort handles a connection to a port on which a node's proxy listens for an IngressClass with a dedicated
 // address. It returns false for other ports.
-func (t *trace) followClassPort(n *model.Node) bool {
+func (t *trace) followIngressClassPort(n *model.Node) bool {
 	plan := t.RoutePlan("")
 	port := t.result.Addr.Port()
 	for _, class := range plan.DedicatedClasses() {

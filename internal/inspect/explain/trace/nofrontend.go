@@ -32,9 +32,9 @@ func (t *trace) followWithoutFrontend() {
 
 	if t.InServiceRange(addr.Addr()) {
 		t.result.Drop(model.AddressUnused, "no Service has the address %s", addr.Addr())
-		t.recordUnknownAllocation()
-		if t.from.isUnrouted() {
-			t.failUnrouted("in the range of ClusterIPs, though no Service has it")
+		t.markAddressOwnerUnknown()
+		if t.from.lacksRouteToCluster() {
+			t.failClusterInternalAddress("in the range of ClusterIPs, though no Service has it")
 		}
 		t.result.Advise("%sa Service that was created again has a new address but the same name",
 			t.KubectlAdvice("`kubectl get services -A` lists all Services; "))
@@ -57,15 +57,15 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 		t.result.Drop(model.ClassUnserved,
 			"Service %s has the label service.kubernetes.io/service-proxy-name: another proxy serves it", svc.Name)
 		t.result.Advise("remove the label, and minato serves it")
-	case slices.Contains(svc.ClusterIPs, addr.Addr()) && t.from.isUnrouted():
-		t.failUnrouted("a ClusterIP")
+	case slices.Contains(svc.ClusterIPs, addr.Addr()) && t.from.lacksRouteToCluster():
+		t.failClusterInternalAddress("a ClusterIP")
 		adviseExternalAddresses(t.result, svc)
 	case slices.Contains(svc.ClusterIPs, addr.Addr()):
 		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", svc.Name, addr.Port(), t.result.Protocol)
 		if t.IPTables { // iptables mode has rules only for the Service's ports; other packets take the default route
 			t.result.Verdict = explain.Dropped
 		}
-		advisePort(t.result, svc, addr.Port())
+		adviseOnMissingPort(t.result, svc, addr.Port())
 	case slices.ContainsFunc(svc.Frontends, isBalancerAddr):
 		t.result.Drop(model.PortMissing, "Service %s has no port %d/%s at its load balancer address", svc.Name, addr.Port(),
 			t.result.Protocol)
@@ -74,7 +74,7 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 		}) {
 			t.result.Notef("the address is in no pool of minato, so another program may answer at its other ports")
 		}
-		advisePort(t.result, svc, addr.Port())
+		adviseOnMissingPort(t.result, svc, addr.Port())
 	default:
 		return false
 	}
@@ -83,9 +83,9 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 	return true
 }
 
-// advisePort lists the ports of a Service that lacks the requested one. It recognizes three common mistakes: using the
+// adviseOnMissingPort lists the ports of a Service that lacks the requested one. It recognizes three common mistakes: using the
 // NodePort, the wrong protocol, or the targetPort.
-func advisePort(r *explain.Result, svc *model.Service, port uint16) {
+func adviseOnMissingPort(r *explain.Result, svc *model.Service, port uint16) {
 	r.Advise("its ports are %s", explain.FormatPorts(svc))
 	finding := model.Finding{
 		Text: fmt.Sprintf("Service %s has only %s", svc.Name, explain.FormatPorts(svc)),
@@ -130,9 +130,9 @@ func advisePort(r *explain.Result, svc *model.Service, port uint16) {
 	}
 }
 
-// setHostBackend makes the machine at the destination address the only backend. source is the client address that the
+// setMachineAsBackend makes the machine at the destination address the only backend. source is the client address that the
 // machine sees, and why is the reason for it.
-func (t *trace) setHostBackend(source, why string) {
+func (t *trace) setMachineAsBackend(source, why string) {
 	backend := explain.Backend{
 		Addr:         t.result.Addr,
 		Probability:  1,
@@ -162,11 +162,11 @@ func (t *trace) followPodIP(addr netip.AddrPort) bool {
 	case backend == nil:
 		t.result.Refuse(model.AddressUnused, "no pod has the address %s: %s, which has the range, says unreachable",
 			addr.Addr(), node.Name)
-		t.recordUnknownAllocation()
+		t.markAddressOwnerUnknown()
 		t.result.Advise("a pod that was created again has a new address; connect to a Service, whose address does not change")
 		return true
-	case t.from.isUnrouted():
-		t.failUnrouted("a pod's address")
+	case t.from.lacksRouteToCluster():
+		t.failClusterInternalAddress("a pod's address")
 		t.result.Advise("create a Service of `type: NodePort` or `type: LoadBalancer` for the pod, or use `minato kubectl " +
 			"port-forward`")
 		return true
@@ -199,9 +199,9 @@ func (t *trace) followOutsideAddress() {
 	}
 
 	if node != nil {
-		t.setHostBackend(t.from.sourceOutsideCluster(node, addr))
+		t.setMachineAsBackend(t.from.sourceOutsideCluster(node, addr))
 	} else {
-		t.result.Uncheckedf(uncheckedHostPort)
+		t.result.Uncheckedf(uncheckedMachinePortText)
 	}
 
 	if t.APIOnly && t.from.Kind == explain.FromLAN {
@@ -318,9 +318,9 @@ func (t *trace) adviseServiceNodePorts(svc *model.Service, port uint16) {
 	}
 }
 
-// recordUnknownAllocation marks the verdict for an unused Service or pod address as uncertain if the input is
+// markAddressOwnerUnknown marks the verdict for an unused Service or pod address as uncertain if the input is
 // manifests. Only a running cluster allocates these addresses.
-func (t *trace) recordUnknownAllocation() {
+func (t *trace) markAddressOwnerUnknown() {
 	if t.FromManifests {
 		t.result.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",
 			t.result.Addr.Addr()).Fixf("use a name, or ask the cluster with --context"))

@@ -10,8 +10,8 @@ import (
 	"minato/internal/model"
 )
 
-// releaseLabel returns the key of the pod label that holds the Helm release name. Older charts use "release".
-func releaseLabel(p model.Pod) string {
+// helmReleaseLabelKey returns the key of the pod label that holds the Helm release name. Older charts use "release".
+func helmReleaseLabelKey(p model.Pod) string {
 	const usual = "app.kubernetes.io/instance"
 	if p.Labels[usual] == "" && p.Labels["release"] != "" {
 		return "release"
@@ -22,9 +22,9 @@ func releaseLabel(p model.Pod) string {
 // backendPortCheck checks that the backends of a result listen on their port and speak the expected protocol.
 type backendPortCheck struct {
 	*cause.Cluster
-	result   *explain.Result
-	protocol model.Protocol
-	h2c      bool // set if a backend declares cleartext HTTP/2; copied to explain.ClientTarget
+	result             *explain.Result
+	protocol           model.Protocol
+	backendDeclaresH2C bool // set if a backend declares cleartext HTTP/2; copied to explain.ClientTarget
 }
 
 // checkBackendPorts checks that the pods that receive the connection listen on the port and expect its protocol.
@@ -38,9 +38,9 @@ func (t *trace) checkBackendPorts() {
 	// No route has grouped the backends, so they form one group. Without a proxy, the client chooses the protocol.
 	if len(groups) == 0 {
 		if t.to.URL != nil && t.result.HTTP == nil && (t.result.Gateway == nil || !t.result.Gateway.Proxied) {
-			t.hop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
+			t.backendHop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
 		}
-		groups = []backendGroup{{service: t.targetPortService, end: len(backends), hop: t.hop}}
+		groups = []backendGroup{{service: t.targetPortService, end: len(backends), hop: t.backendHop}}
 	}
 
 	check := backendPortCheck{Cluster: t.Cluster, result: t.result, protocol: t.to.Protocol}
@@ -49,7 +49,7 @@ func (t *trace) checkBackendPorts() {
 			check.checkGroup(group, backends)
 		}
 	}
-	t.h2c = check.h2c
+	t.backendDeclaresH2C = check.backendDeclaresH2C
 }
 
 // checkGroup checks that the backends of one group listen on their port and expect its protocol, and that the selector
@@ -82,9 +82,9 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 				backend.Verdict = explain.Refused
 				backend.OnwardPath = state.RefusalReason
 			} else if slices.ContainsFunc(pod.Ports, func(port model.Port) bool { return port.Port == backend.Addr.Port() }) {
-				selected.ownerWithPort = pod.Owner
+				selected.workloadWithPort = pod.Owner
 			} else if !state.Listening && len(pod.Ports) == 0 && !pod.HasProbeOnPort(backend.Addr.Port()) {
-				selected.ownerWithoutPorts = pod.Owner
+				selected.workloadWithoutPorts = pod.Owner
 			}
 		case backend.Pod != "": // the pod cannot be read
 			check.Pods++
@@ -94,12 +94,12 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 		}
 	}
 
-	if service != nil && service.Selector != "" && len(selected.owners) > 1 {
+	if service != nil && service.Selector != "" && len(selected.workloadNames) > 1 {
 		pc.reportWideSelector(service, selected, &check)
 	}
 
 	if machines > 0 {
-		pc.result.Uncheckedf(uncheckedHostPort)
+		pc.result.Uncheckedf(uncheckedMachinePortText)
 	}
 	if check.UnverifiedPods > 0 {
 		pc.result.Uncheckedf("whether a program listens at this port in the pod, and not only at 127.0.0.1%s",
@@ -116,43 +116,43 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 
 // selectedWorkloads summarizes the pods behind a Service, to detect a selector that matches too much.
 type selectedWorkloads struct {
-	owners            []string
-	releases          []string // names of Helm releases
-	releaseLabel      string   // the label that holds the release name
-	ownerWithPort     string   // a workload that declares the backend port
-	ownerWithoutPorts string   // a workload that declares no port, and is not known to listen
+	workloadNames        []string
+	helmReleases         []string // names of Helm releases
+	releaseLabel         string   // the label that holds the release name
+	workloadWithPort     string   // a workload that declares the backend port
+	workloadWithoutPorts string   // a workload that declares no port, and is not known to listen
 }
 
 // addPod records the workload and the Helm release of a pod.
 func (w *selectedWorkloads) addPod(pod model.Pod) {
-	if pod.Owner != "" && !slices.Contains(w.owners, pod.Owner) {
-		w.owners = append(w.owners, pod.Owner)
+	if pod.Owner != "" && !slices.Contains(w.workloadNames, pod.Owner) {
+		w.workloadNames = append(w.workloadNames, pod.Owner)
 	}
-	if release := pod.Labels[releaseLabel(pod)]; release != "" && !slices.Contains(w.releases, release) {
-		w.releases = append(w.releases, release)
-		w.releaseLabel = releaseLabel(pod)
+	if release := pod.Labels[helmReleaseLabelKey(pod)]; release != "" && !slices.Contains(w.helmReleases, release) {
+		w.helmReleases = append(w.helmReleases, release)
+		w.releaseLabel = helmReleaseLabelKey(pod)
 	}
 }
 
 // reportWideSelector notes that a Service selects several workloads, and adds a doubt if that looks unintended.
 func (pc *backendPortCheck) reportWideSelector(svc *model.Service, w selectedWorkloads, check *cause.PortCheck) {
-	pc.result.Notef("selector %s matches the pods of %d workloads: %s", svc.Selector, len(w.owners),
-		strings.Join(w.owners[:min(len(w.owners), explain.MaxAddrs)], ", "))
+	pc.result.Notef("selector %s matches the pods of %d workloads: %s", svc.Selector, len(w.workloadNames),
+		strings.Join(w.workloadNames[:min(len(w.workloadNames), explain.MaxAddrs)], ", "))
 
-	portsDiffer := w.ownerWithPort != "" && w.ownerWithoutPorts != "" && w.ownerWithPort != w.ownerWithoutPorts
+	portsDiffer := w.workloadWithPort != "" && w.workloadWithoutPorts != "" && w.workloadWithPort != w.workloadWithoutPorts
 	switch {
-	case len(w.releases) > 1:
+	case len(w.helmReleases) > 1:
 		finding := model.SelectorTooWide.Findingf("selector %s also takes the pods of another release: %s is %s",
-			svc.Selector, w.releaseLabel, explain.JoinFirst(w.releases, " or "))
+			svc.Selector, w.releaseLabel, explain.JoinFirst(w.helmReleases, " or "))
 		pc.result.AddDoubt(finding.Fixf("%s", "add "+w.releaseLabel+" to the selector, unless they share the Service"))
 	case portsDiffer && len(check.SuspectPods) == 0:
 		finding := model.SelectorTooWide.Findingf("selector %s also takes %s, which declares no port, unlike %s",
-			svc.Selector, w.ownerWithoutPorts, w.ownerWithPort)
+			svc.Selector, w.workloadWithoutPorts, w.workloadWithPort)
 		pc.result.AddDoubt(finding.Fixf("add a label that it lacks to the selector, unless they share the Service"))
 	}
 }
 
-const uncheckedHostPort = "whether the machine answers at this port, and whether a firewall is on the way"
+const uncheckedMachinePortText = "whether the machine answers at this port, and whether a firewall is on the way"
 
 // probeHint returns the text that suggests --probe. It is empty for manifests, which cannot be probed.
 func probeHint(fromManifests bool) string {
@@ -229,7 +229,7 @@ func (pc *backendPortCheck) checkProtocol(
 			pod = &p
 		}
 
-		pc.h2c = pc.h2c || (sendsPlainHTTP && cause.DeclaresH2C(svc, pod, backend.Addr.Port()))
+		pc.backendDeclaresH2C = pc.backendDeclaresH2C || (sendsPlainHTTP && cause.DeclaresH2C(svc, pod, backend.Addr.Port()))
 		finding, certain := cause.DiagnoseProtocol(hop, svc, pod, backend.Addr.Port())
 		firstMismatch = cmp.Or(firstMismatch, finding)
 		affectsAll = affectsAll && certain

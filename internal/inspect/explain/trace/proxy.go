@@ -37,9 +37,9 @@ func (t *trace) followRequest() {
 	node := t.proxyNode()
 	host := to.URL.Hostname()
 	path := to.URL.EscapedPath()
-	plan := t.RoutePlan(node).ClassView(t.reachedClass())
+	plan := t.RoutePlan(node).ClassView(t.reachedIngressClass())
 	match := plan.Explain(host, path, to.UsesTLS())
-	t.noteOtherClasses(t.reachedClass(), match.Host != "")
+	t.noteOtherIngressClasses(t.reachedIngressClass(), match.Host != "")
 
 	req := &explain.Request{Host: host, Path: path, UnusedRules: match.OtherRules}
 	r.HTTP = req
@@ -153,7 +153,7 @@ func (t *trace) setRequestVerdict(
 		r.SetRootCause(t.DiagnoseNoBackends(service, match.Pool.Frontend(service), endpoints, r))
 	}
 
-	t.checkLiteralIngressPaths(plan, match)
+	t.checkIngressPathsMeantAsPatterns(plan, match)
 	if match.Rule != nil && !match.RedirectsToHTTPS && !match.DirectResponse && !match.Rule.Passthrough {
 		t.checkAccess(match.Rule)
 	}
@@ -203,7 +203,7 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 func (t *trace) diagnoseWrongDestination(match route.Explanation) (finding model.Finding) {
 	host := t.to.Host()
 	gateways := t.Gateways().ByHost(t.to, cause.MatchRoute)
-	if len(gateways) > 0 && match.Host == "" && t.hasRoute(host) {
+	if len(gateways) > 0 && match.Host == "" && t.hasGatewayRouteForHost(host) {
 		addresses := cmp.Or(strings.Join(t.Gateways().Addresses(gateways[0]), " or "), "the address of the Gateway")
 		return model.Finding{
 			Text: fmt.Sprintf("%s leads to the Ingress proxy, but its route belongs to %s", host, gateways[0].Ref),
@@ -239,7 +239,7 @@ func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 	switch {
 	case ing == nil:
 	case match.Rule.Passthrough:
-		t.hop = explain.Hop{
+		t.backendHop = explain.Hop{
 			Sender:    explain.SenderPassthrough,
 			Protocol:  explain.TLS,
 			Object:    match.Rule.Source.String(),
@@ -247,9 +247,9 @@ func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 		}
 		return
 	case match.Pool != nil:
-		t.hop = t.Ingresses().BackendHop(ing, match.Pool.Name.Upstream)
+		t.backendHop = t.Ingresses().BackendHop(ing, match.Pool.Name.Upstream)
 	default:
-		t.hop.Object = match.Rule.Source.String()
+		t.backendHop.Object = match.Rule.Source.String()
 	}
 
 	host := t.to.Host()
@@ -258,9 +258,9 @@ func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 	}
 }
 
-// checkLiteralIngressPaths looks for Ingress paths of the host that are written as patterns but matched literally. It
+// checkIngressPathsMeantAsPatterns looks for Ingress paths of the host that are written as patterns but matched literally. It
 // skips paths that their controller may interpret differently.
-func (t *trace) checkLiteralIngressPaths(plan *route.Plan, match route.Explanation) {
+func (t *trace) checkIngressPathsMeantAsPatterns(plan *route.Plan, match route.Explanation) {
 	host := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
 	if host == nil || (match.Rule == nil && !match.NotFound) {
 		return
@@ -274,7 +274,7 @@ func (t *trace) checkLiteralIngressPaths(plan *route.Plan, match route.Explanati
 		_, likely := t.Ingresses().IsNginxCompatible(ing)
 		return !likely && r.Type == model.PathStringPrefix // other controllers are free to read this type as they like
 	})
-	t.checkLiteralPatterns(rules, match.Rule)
+	t.checkPathsMeantAsPatterns(rules, match.Rule)
 }
 
 // addPoolBackends adds the backends of a route. The proxy connects to them directly, not through the Service's address.
@@ -325,9 +325,9 @@ func describeCertificate(match route.Explanation, defaultCert *model.Certificate
 	return fmt.Sprintf("the certificate of Secret %s, for %s", hostTLS.Secret, names)
 }
 
-// followStream continues behind the Ingress proxy if the frontend is a port from the tcp-services or udp-services
+// followTCPUDPServicePort continues behind the Ingress proxy if the frontend is a port from the tcp-services or udp-services
 // ConfigMap. It reports whether the frontend is such a port.
-func (t *trace) followStream(proxySvc *model.Service, f model.Frontend) bool {
+func (t *trace) followTCPUDPServicePort(proxySvc *model.Service, f model.Frontend) bool {
 	r := t.result
 	streams := t.RoutePlan(t.proxyNode()).Streams(nil)
 	// Find the stream with this Service's class, protocol and port. Classes at the shared address count as "".

@@ -45,9 +45,9 @@ func (t *trace) checkProxyScheme() bool {
 	return false
 }
 
-// checkLiteralPatterns looks for a rule whose path is written as a pattern for this request, but is matched literally.
+// checkPathsMeantAsPatterns looks for a rule whose path is written as a pattern for this request, but is matched literally.
 // used is the rule that matched, or nil.
-func (t *trace) checkLiteralPatterns(rules []*table.Rule, used *table.Rule) {
+func (t *trace) checkPathsMeantAsPatterns(rules []*table.Rule, used *table.Rule) {
 	path := t.to.URL.Path
 	for _, r := range rules {
 		finding, start := cause.DiagnoseLiteralPattern(r.Source, cmp.Or(r.OriginalPath, r.Path), r.Type)
@@ -122,7 +122,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 			t.failRedirectLoop(chain, last)
 			return
 		}
-		if to.Hostname() != previous.URL.Hostname() && !t.hasHostRules(to.Hostname()) {
+		if to.Hostname() != previous.URL.Hostname() && !t.hasRulesForHost(to.Hostname()) {
 			r.Uncheckedf("whether %s answers, to which the client is redirected", to)
 			return
 		}
@@ -162,7 +162,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 // chain.
 func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	finding := model.Finding{
-		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.hop.Object,
+		Text: fmt.Sprintf("%s redirects to %s, and also takes the requests for that URL", last.backendHop.Object,
 			explain.ShortenURL(chain[len(chain)-1])),
 		Fix: "let the redirect lead to a host or a path that another rule serves",
 	}
@@ -171,7 +171,7 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	// The default text is for a URL that redirects to itself. Replace it for a longer loop, or a Gateway's TLS listener.
 	switch {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
-		finding.Text = fmt.Sprintf("%s redirects back to %s", last.hop.Object, explain.ShortenURL(chain[len(chain)-1]))
+		finding.Text = fmt.Sprintf("%s redirects back to %s", last.backendHop.Object, explain.ShortenURL(chain[len(chain)-1]))
 		finding.Fix = "remove one of the redirects"
 	case g != nil && last.to.UsesTLS():
 		finding.Text = fmt.Sprintf("the redirect of %s is also attached to listener %s, to which it leads",
@@ -183,9 +183,9 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	t.result.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), finding)
 }
 
-// hasHostRules reports whether an Ingress or a route names a host. Rules for all hosts do not count, because a redirect
+// hasRulesForHost reports whether an Ingress or a route names a host. Rules for all hosts do not count, because a redirect
 // usually leads to another machine then.
-func (t *trace) hasHostRules(host string) bool {
+func (t *trace) hasRulesForHost(host string) bool {
 	_, parent, _ := strings.Cut(host, ".")
 	matchesHost := func(r model.IngressRule) bool { return r.Host == host || r.Host == "*."+parent }
 	for ing := range t.Snapshot.Ingresses() {
@@ -193,11 +193,11 @@ func (t *trace) hasHostRules(host string) bool {
 			return true
 		}
 	}
-	return t.hasRoute(host)
+	return t.hasGatewayRouteForHost(host)
 }
 
-// hasRoute reports whether a route names a host.
-func (t *trace) hasRoute(host string) bool {
+// hasGatewayRouteForHost reports whether a route names a host.
+func (t *trace) hasGatewayRouteForHost(host string) bool {
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
 		if cause.HasHost(r, host) {
 			return true

@@ -24,28 +24,28 @@ type trace struct {
 
 	// targetPortService is the Service whose targetPort determines the backends' port. It is nil if the client connects
 	// to the backends directly.
-	targetPortService   *model.Service
-	usedExternalAddress bool           // followExternalAddress has run, and must not run again
-	reachedProxyService *model.Service // Service through which the connection reached an Ingress proxy; may be nil
-	controllerService   *model.Service // Service of an Ingress controller that the trace started at; may be nil
+	targetPortService    *model.Service
+	triedExternalAddress bool           // followExternalAddress has run, and must not run again
+	reachedProxyService  *model.Service // Service through which the connection reached an Ingress proxy; may be nil
+	controllerService    *model.Service // Service of an Ingress controller that the trace started at; may be nil
 	// backendGroups replaces targetPortService if a Gateway or Traefik route has chosen the Services.
 	backendGroups []backendGroup
-	// contradiction describes evidence that the connection works although the trace says that it fails.
-	contradiction      string
-	hop                explain.Hop   // connection from the proxy to its backends, unless backendGroups is set
+	// evidenceOfSuccess describes evidence that the connection works although the trace says that it fails.
+	evidenceOfSuccess  string
+	backendHop         explain.Hop   // connection from the proxy to its backends, unless backendGroups is set
 	redirectLocation   string        // Location header of the proxy's redirect, if any
 	certificateProblem model.Finding // why clients reject the proxy's certificate
 
-	// describeClient copies these fields to explain.ClientTarget.
-	signInLoop model.Finding
-	forbidden  model.Finding
-	h2c        bool
+	// recordProbeTarget copies these fields to explain.ClientTarget.
+	signInLoop         model.Finding
+	sourceRangeDenial  model.Finding
+	backendDeclaresH2C bool
 
 	err           error // set if the query is invalid
 	kernelQueried bool  // the rules were read from the node that selects the backend
 
 	evaluator  *policy.Evaluator     // created on first use
-	hops       int                   // number of nodes that the connection has passed already
+	hopCount   int                   // number of nodes that the connection has passed already
 	hopResults map[nodeHop]hopResult // shared by all traces of a query
 }
 
@@ -56,7 +56,7 @@ func (t *trace) traceNextConnection(from client, to netip.AddrPort, p model.Prot
 		from:       from,
 		result:     &explain.Result{From: from.Origin, Protocol: p.String()},
 		to:         explain.Destination{Addr: to.Addr(), Port: fmt.Sprint(to.Port()), Protocol: p},
-		hops:       t.hops + 1,
+		hopCount:   t.hopCount + 1,
 		hopResults: t.hopResults,
 	}
 	return next.result, next.followAddress(to.Addr())
@@ -203,8 +203,8 @@ func (t *trace) followAddress(addr netip.Addr) error {
 
 	// A load balancer with ipMode Proxy has no frontend on the nodes. It connects to a NodePort or to the pods.
 	owner := t.ServiceByAddr(addr)
-	behindExternalBalancer := owner != nil && owner.Proxied && isProxyModeAddress(owner, addr)
-	if !ok && t.APIOnly && t.hops == 0 && behindExternalBalancer {
+	behindExternalBalancer := owner != nil && owner.Proxied && hasIPModeProxy(owner, addr)
+	if !ok && t.APIOnly && t.hopCount == 0 && behindExternalBalancer {
 		if done, err := t.followExternalAddress(owner); done {
 			return err
 		}
@@ -220,8 +220,8 @@ func (t *trace) followAddress(addr netip.Addr) error {
 	return nil
 }
 
-// isProxyModeAddress reports whether an address belongs to a load balancer that connects to NodePorts (ipMode Proxy).
-func isProxyModeAddress(s *model.Service, a netip.Addr) bool {
+// hasIPModeProxy reports whether an address belongs to a load balancer that connects to NodePorts (ipMode Proxy).
+func hasIPModeProxy(s *model.Service, a netip.Addr) bool {
 	return slices.Contains(s.LoadBalancerAddrs, a) &&
 		!slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.LoadBalancer })
 }
@@ -328,8 +328,8 @@ func (t *trace) proxyNode() string {
 	return t.result.Node
 }
 
-// addAssumptions lists as unchecked the assumptions that were made about an object when the cluster was read.
-func (t *trace) addAssumptions(o model.ObjectRef) {
+// addUncheckedAssumptions lists as unchecked the assumptions that were made about an object when the cluster was read.
+func (t *trace) addUncheckedAssumptions(o model.ObjectRef) {
 	t.result.NotChecked.Add(model.Unchecked.Findings(t.Assumptions[o].Unchecked...)...)
 }
 

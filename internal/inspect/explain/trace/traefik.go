@@ -19,7 +19,7 @@ func (t *trace) startAtTraefik() bool {
 	if t.to.URL == nil || t.to.Gateway != nil || t.to.Ingress != nil || t.to.Route != nil {
 		return false
 	}
-	if t.from.Kind != explain.FromLAN && t.namesService() {
+	if t.from.Kind != explain.FromLAN && t.destinationIsServiceName() {
 		return false
 	}
 
@@ -59,14 +59,14 @@ func (t *trace) followTraefik() bool {
 	candidates := t.Traefik().Candidates(u)
 	hostRoutes := t.Traefik().RoutesByHost(host)
 	ingressMatch := t.RoutePlan("").Explain(host, u.EscapedPath(), t.to.UsesTLS())
-	hasOtherRule := ingressMatch.Rule != nil || t.hasRoute(host)
+	hasOtherRule := ingressMatch.Rule != nil || t.hasGatewayRouteForHost(host)
 	traefikMatches := slices.ContainsFunc(candidates, func(c cause.TraefikCandidate) bool {
 		return c.Matches == netpol.Yes
 	})
 	unknownToTraefik := len(candidates)+len(hostRoutes) == 0
 	// Leave the request to Ingresses and Gateways if only they match for sure, or if Traefik has nothing for it.
-	if (hasOtherRule && !traefikMatches) || (unknownToTraefik && t.hasIngresses()) {
-		t.recordUncertainRoute(candidates)
+	if (hasOtherRule && !traefikMatches) || (unknownToTraefik && t.clusterHasIngresses()) {
+		t.recordUncertainTraefikRoute(candidates)
 		return false
 	}
 
@@ -89,15 +89,15 @@ func (t *trace) followTraefik() bool {
 	return true
 }
 
-func (t *trace) hasIngresses() bool {
+func (t *trace) clusterHasIngresses() bool {
 	for range t.Snapshot.Ingresses() {
 		return true
 	}
 	return false
 }
 
-// recordUncertainRoute records that the first candidate, whose rule could not be evaluated, may take the request.
-func (t *trace) recordUncertainRoute(candidates []cause.TraefikCandidate) {
+// recordUncertainTraefikRoute records that the first candidate, whose rule could not be evaluated, may take the request.
+func (t *trace) recordUncertainTraefikRoute(candidates []cause.TraefikCandidate) {
 	if len(candidates) > 0 {
 		t.result.RecordUnknown(facts.TraefikCaveatf("%s may take the request: %s", candidates[0],
 			candidates[0].UnknownReason))
@@ -117,7 +117,7 @@ func (t *trace) chooseTraefikRoute(
 			skipped.Text = fmt.Sprintf("Traefik skips %s: %s", c, skipped.Text)
 		case len(problems) > 0:
 		case c.Matches == netpol.Unknown:
-			t.recordUncertainRoute(candidates[i:])
+			t.recordUncertainTraefikRoute(candidates[i:])
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
 			// This route matches, but the next one may tie with it. For the last route, next is the route itself.
