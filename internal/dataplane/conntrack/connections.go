@@ -27,7 +27,7 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 	}
 
 	// Index the frontends by destination, and ask the kernel only for flows to their ports.
-	table := portFilter{Conn: conn, ports: map[uint16]bool{}}
+	table := portFilteredTable{Conn: conn, ports: map[uint16]bool{}}
 	frontends := map[destination]serviceFrontend{}
 	for _, svc := range services {
 		for _, frontend := range svc.Frontends {
@@ -57,15 +57,15 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 	})
 }
 
-// portFilter is a Table that asks the kernel only for TCP flows to certain ports. The kernel then scans all flows once
+// portFilteredTable is a Table that asks the kernel only for TCP flows to certain ports. The kernel then scans all flows once
 // for each port, but a scan costs much less than sending every flow to user space.
-type portFilter struct {
+type portFilteredTable struct {
 	*nfnl.Conn
 	ports map[uint16]bool
 }
 
 // Flows lists the flows to p.ports. It lists all flows if there are too many ports, or if the protocol is not TCP.
-func (p portFilter) Flows(family nfnl.Family, protocol uint8, yield func(nfnl.Flow)) (err error) {
+func (p portFilteredTable) Flows(family nfnl.Family, protocol uint8, yield func(nfnl.Flow)) (err error) {
 	const maxScans = 4
 	if len(p.ports) > maxScans || protocol != uint8(model.TCP) {
 		return p.Conn.Flows(family, protocol, yield)

@@ -61,21 +61,21 @@ type Cleaner struct {
 	syncDuration prometheus.Histogram
 	deletedFlows *prometheus.CounterVec
 
-	mu               sync.Mutex
-	lastSnapshot     *model.Snapshot
-	staleServices    map[model.ServiceName]bool // Services whose flows Clean must check
-	removedFrontends map[destination]bool       // frontends that the kernel may no longer have
-	pendingServices  map[model.ServiceName]bool // Services that could not be programmed yet
+	mu                   sync.Mutex
+	lastSnapshot         *model.Snapshot
+	servicesToClean      map[model.ServiceName]bool // Services whose flows Clean must check
+	removedFrontends     map[destination]bool       // frontends that the kernel may no longer have
+	unprogrammedServices map[model.ServiceName]bool // Services that could not be programmed yet
 
 	// The remaining fields are the work queues of Run, each with the signal that wakes its goroutine.
-	lostEndpoints    map[model.ServiceName]lostEndpoints
-	lostSignal       wake.Signal
-	postponedFlows   []nfnl.Flow // stale flows that may be about to get a reply
-	postponedSignal  wake.Signal
-	newTables        map[nfnl.Family]FrontendLookup // see MarkTableInstalled
-	newTableSignal   wake.Signal
-	terminatedAt     map[netip.AddrPort]time.Time // when each terminating TCP endpoint was removed
-	terminatedSignal wake.Signal
+	lostEndpoints            map[model.ServiceName]lostEndpoints
+	endpointLostSignal       wake.Signal
+	postponedFlows           []nfnl.Flow // stale flows that may be about to get a reply
+	flowPostponedSignal      wake.Signal
+	newTableLookups          map[nfnl.Family]FrontendLookup // see MarkTableInstalled
+	newTableSignal           wake.Signal
+	endpointTerminatedAt     map[netip.AddrPort]time.Time // when each terminating TCP endpoint was removed
+	endpointTerminatedSignal wake.Signal
 }
 
 // New returns a Cleaner. If table is nil, the Cleaner deletes nothing.
@@ -93,15 +93,15 @@ func New(table Table, ns netns.NS, log *slog.Logger) *Cleaner {
 			Name: "kubeproxy_conntrack_reconciler_deleted_entries_total",
 			Help: "Flows to endpoints that are gone, deleted.",
 		}, []string{"ip_family"}),
-		staleServices:    map[model.ServiceName]bool{},
-		removedFrontends: map[destination]bool{},
-		lostEndpoints:    map[model.ServiceName]lostEndpoints{},
-		lostSignal:       wake.New(),
-		postponedSignal:  wake.New(),
-		newTables:        map[nfnl.Family]FrontendLookup{},
-		newTableSignal:   wake.New(),
-		terminatedAt:     map[netip.AddrPort]time.Time{},
-		terminatedSignal: wake.New(),
+		servicesToClean:          map[model.ServiceName]bool{},
+		removedFrontends:         map[destination]bool{},
+		lostEndpoints:            map[model.ServiceName]lostEndpoints{},
+		endpointLostSignal:       wake.New(),
+		flowPostponedSignal:      wake.New(),
+		newTableLookups:          map[nfnl.Family]FrontendLookup{},
+		newTableSignal:           wake.New(),
+		endpointTerminatedAt:     map[netip.AddrPort]time.Time{},
+		endpointTerminatedSignal: wake.New(),
 	}
 }
 
@@ -146,7 +146,7 @@ func (c *Cleaner) MarkChangedServices(next *model.Snapshot) {
 
 	for _, change := range model.Diff(c.lastSnapshot, next).Services {
 		if canLeaveStaleFlows(change) {
-			c.staleServices[change.Name] = true
+			c.servicesToClean[change.Name] = true
 		}
 		c.recordLostEndpoints(change, next.Node)
 		c.recordTerminatedEndpoints(change)
@@ -177,13 +177,13 @@ func (c *Cleaner) Clean(state ProgrammedState) {
 	}
 	// After a failure, the marks stay, so that the next call tries again.
 	if succeeded {
-		c.clearMarks(state.Pending)
+		c.clearCompletedWork(state.Pending)
 	}
 
 	// The new rules are in place, so Run may now delete the TCP flows to lost endpoints.
-	c.pendingServices = maps.Clone(state.Pending)
+	c.unprogrammedServices = maps.Clone(state.Pending)
 	if len(c.lostEndpoints) > 0 {
-		c.lostSignal.Notify()
+		c.endpointLostSignal.Notify()
 	}
 }
 
@@ -199,7 +199,7 @@ func (c *Cleaner) buildFlowPolicies(state ProgrammedState) map[destination]flowP
 	}
 
 	node := state.Snapshot.Node
-	for name := range c.staleServices {
+	for name := range c.servicesToClean {
 		svc := state.Snapshot.Service(name)
 		hasOldRules := state.Pending[name] && !state.FailedClosed[name]
 		if svc == nil || !svc.Proxied || state.Excluded[name] || hasOldRules {
@@ -219,17 +219,17 @@ func (c *Cleaner) buildFlowPolicies(state ProgrammedState) map[destination]flowP
 	return policies
 }
 
-// clearMarks forgets the recorded frontends and Services, except for pending Services. It allocates new maps: Go maps
+// clearCompletedWork forgets the recorded frontends and Services, except for pending Services. It allocates new maps: Go maps
 // never shrink, so ranging over the old ones would stay slow. c.mu must be held.
-func (c *Cleaner) clearMarks(pending map[model.ServiceName]bool) {
+func (c *Cleaner) clearCompletedWork(pending map[model.ServiceName]bool) {
 	stillStale := map[model.ServiceName]bool{}
-	for name := range c.staleServices {
+	for name := range c.servicesToClean {
 		if pending[name] {
 			stillStale[name] = true
 		}
 	}
 
-	c.staleServices = stillStale
+	c.servicesToClean = stillStale
 	c.removedFrontends = map[destination]bool{}
 }
 

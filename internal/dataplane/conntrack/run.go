@@ -15,10 +15,10 @@ import (
 // uses the given table instead of the Cleaner's own, so that Clean does not have to wait for it.
 func (c *Cleaner) Run(ctx context.Context, table Table) {
 	var wg sync.WaitGroup
-	wg.Go(func() { c.runPostponedCleanup(ctx, table) })
+	wg.Go(func() { c.runPostponedDeletions(ctx, table) })
 	wg.Go(func() { c.runUntranslatedCleanup(ctx, table) })
-	wg.Go(func() { c.runLostCleanup(ctx, table) })
-	wg.Go(func() { c.runTerminatedCleanup(ctx, table) })
+	wg.Go(func() { c.runLostEndpointCleanup(ctx, table) })
+	wg.Go(func() { c.runTerminatedEndpointCleanup(ctx, table) })
 	wg.Wait()
 }
 

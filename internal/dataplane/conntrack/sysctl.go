@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	entriesDesc = prometheus.NewDesc("minato_conntrack_entries", "Connections that the node's kernel tracks.", nil, nil)
-	limitDesc   = prometheus.NewDesc("minato_conntrack_limit",
+	entriesDesc    = prometheus.NewDesc("minato_conntrack_entries", "Connections that the node's kernel tracks.", nil, nil)
+	maxEntriesDesc = prometheus.NewDesc("minato_conntrack_limit",
 		"Limit of tracked connections. Beyond it, new connections are dropped.", nil, nil)
 )
 
@@ -22,7 +22,7 @@ func (c *Cleaner) Describe(out chan<- *prometheus.Desc) {
 	c.syncDuration.Describe(out)
 	c.deletedFlows.Describe(out)
 	out <- entriesDesc
-	out <- limitDesc
+	out <- maxEntriesDesc
 }
 
 // Collect implements prometheus.Collector.
@@ -30,7 +30,7 @@ func (c *Cleaner) Collect(out chan<- prometheus.Metric) {
 	c.syncDuration.Collect(out)
 	c.deletedFlows.Collect(out)
 
-	sysctls := map[*prometheus.Desc]string{entriesDesc: "nf_conntrack_count", limitDesc: "nf_conntrack_max"}
+	sysctls := map[*prometheus.Desc]string{entriesDesc: "nf_conntrack_count", maxEntriesDesc: "nf_conntrack_max"}
 	for desc, name := range sysctls {
 		if value, err := strconv.ParseFloat(c.readSysctl(name), 64); err == nil {
 			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)

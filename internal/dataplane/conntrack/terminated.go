@@ -16,9 +16,9 @@ import (
 // minQuietTime is how long a flow to a terminated endpoint must go without packets before it counts as dead.
 const minQuietTime = time.Second
 
-// missedReset reports whether a flow has unacknowledged data, but has seen no retransmission for minQuietTime. That is
+// hasMissedRST reports whether a flow has unacknowledged data, but has seen no retransmission for minQuietTime. That is
 // how a flow looks after conntrack has ignored its reset. timeout is the result of unacknowledgedTimeout.
-func missedReset(flow nfnl.Flow, timeout time.Duration) bool {
+func hasMissedRST(flow nfnl.Flow, timeout time.Duration) bool {
 	return flow.State == nfnl.Established && flow.Unacknowledged && flow.TTL < timeout-minQuietTime
 }
 
@@ -53,22 +53,22 @@ func (c *Cleaner) recordTerminatedEndpoints(change model.ServiceChange) {
 		}
 		for _, backend := range slice.Backends {
 			if backend.Terminating && backend.Protocol == model.TCP {
-				c.terminatedAt[backend.Addr] = time.Now()
+				c.endpointTerminatedAt[backend.Addr] = time.Now()
 			}
 		}
 	}
-	if len(c.terminatedAt) == 0 {
+	if len(c.endpointTerminatedAt) == 0 {
 		return
 	}
 
 	// Forget the addresses that are still, or again, in a slice.
 	for _, slice := range change.New.Slices {
 		for _, backend := range slice.Backends {
-			delete(c.terminatedAt, backend.Addr)
+			delete(c.endpointTerminatedAt, backend.Addr)
 		}
 	}
-	if len(c.terminatedAt) > 0 {
-		c.terminatedSignal.Notify()
+	if len(c.endpointTerminatedAt) > 0 {
+		c.endpointTerminatedSignal.Notify()
 	}
 }
 
@@ -80,31 +80,31 @@ func (c *Cleaner) takeTerminatedEndpoints() map[netip.AddrPort]bool {
 
 	due := map[netip.AddrPort]bool{}
 	remaining := map[netip.AddrPort]time.Time{}
-	for endpoint, removedAt := range c.terminatedAt {
+	for endpoint, removedAt := range c.endpointTerminatedAt {
 		if time.Since(removedAt) > minQuietTime {
 			due[endpoint] = true
 		} else {
 			remaining[endpoint] = removedAt
-			c.terminatedSignal.Notify()
+			c.endpointTerminatedSignal.Notify()
 		}
 	}
 
-	c.terminatedAt = remaining
+	c.endpointTerminatedAt = remaining
 	return due
 }
 
-// runTerminatedCleanup deletes the dead flows of terminated endpoints until ctx is canceled. It is throttled separately
-// from runLostCleanup, so that rollouts do not delay the cleanup after a node has died.
-func (c *Cleaner) runTerminatedCleanup(ctx context.Context, table Table) {
-	runThrottledSearch(ctx, c.terminatedSignal, c.takeTerminatedEndpoints, func(endpoints map[netip.AddrPort]bool) {
-		if err := c.deleteMissedResets(table, endpoints); err != nil {
+// runTerminatedEndpointCleanup deletes the dead flows of terminated endpoints until ctx is canceled. It is throttled separately
+// from runLostEndpointCleanup, so that rollouts do not delay the cleanup after a node has died.
+func (c *Cleaner) runTerminatedEndpointCleanup(ctx context.Context, table Table) {
+	runThrottledSearch(ctx, c.endpointTerminatedSignal, c.takeTerminatedEndpoints, func(endpoints map[netip.AddrPort]bool) {
+		if err := c.deleteFlowsWithMissedRST(table, endpoints); err != nil {
 			c.log.Warn("a client that uses a port again may get no answer", "error", err)
 		}
 	})
 }
 
-// deleteMissedResets deletes the TCP flows to endpoints whose reset conntrack has missed.
-func (c *Cleaner) deleteMissedResets(table Table, endpoints map[netip.AddrPort]bool) error {
+// deleteFlowsWithMissedRST deletes the TCP flows to endpoints whose reset conntrack has missed.
+func (c *Cleaner) deleteFlowsWithMissedRST(table Table, endpoints map[netip.AddrPort]bool) error {
 	timeout := c.unacknowledgedTimeout()
 	families := map[nfnl.Family]bool{}
 	for endpoint := range endpoints {
@@ -113,7 +113,7 @@ func (c *Cleaner) deleteMissedResets(table Table, endpoints map[netip.AddrPort]b
 
 	var stale []nfnl.Flow
 	collect := func(flow nfnl.Flow) {
-		if endpoints[flow.ReplySrc] && hasDNAT(&flow) && missedReset(flow, timeout) {
+		if endpoints[flow.ReplySrc] && hasDNAT(&flow) && hasMissedRST(flow, timeout) {
 			stale = append(stale, flow)
 		}
 	}

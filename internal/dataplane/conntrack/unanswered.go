@@ -107,7 +107,7 @@ func (c *Cleaner) takeLostEndpoints() lostEndpoints {
 
 	taken := lostEndpoints{}
 	for name, lost := range c.lostEndpoints {
-		if !c.pendingServices[name] {
+		if !c.unprogrammedServices[name] {
 			maps.Copy(taken, lost)
 			delete(c.lostEndpoints, name)
 		}
@@ -121,16 +121,16 @@ const replyGracePeriod = time.Second
 // postponeDeletion queues a flow for Run to delete after replyGracePeriod. c.mu must be held.
 func (c *Cleaner) postponeDeletion(flow nfnl.Flow) {
 	c.postponedFlows = append(c.postponedFlows, flow)
-	c.postponedSignal.Notify()
+	c.flowPostponedSignal.Notify()
 }
 
-// runPostponedCleanup deletes the flows that postponeDeletion has queued, until ctx is canceled.
-func (c *Cleaner) runPostponedCleanup(ctx context.Context, table Table) {
+// runPostponedDeletions deletes the flows that postponeDeletion has queued, until ctx is canceled.
+func (c *Cleaner) runPostponedDeletions(ctx context.Context, table Table) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.postponedSignal:
+		case <-c.flowPostponedSignal:
 		}
 
 		c.mu.Lock()
@@ -147,15 +147,15 @@ func (c *Cleaner) runPostponedCleanup(ctx context.Context, table Table) {
 	}
 }
 
-// runLostCleanup deletes the TCP flows whose SYN went to a lost endpoint and was never answered, until ctx is canceled.
-func (c *Cleaner) runLostCleanup(ctx context.Context, table Table) {
+// runLostEndpointCleanup deletes the TCP flows whose SYN went to a lost endpoint and was never answered, until ctx is canceled.
+func (c *Cleaner) runLostEndpointCleanup(ctx context.Context, table Table) {
 	// Frontends that shadow a NodePort do not matter here, because the endpoint shows which Service a flow belongs to.
 	noFrontend := func(nftables.Key) bool { return false }
 	isStale := func(endpoints map[netip.AddrPort]bool, flow nfnl.Flow) bool {
 		return flow.State == nfnl.SYNSent && endpoints[flow.ReplySrc]
 	}
 
-	runThrottledSearch(ctx, c.lostSignal, c.takeLostEndpoints, func(lost lostEndpoints) {
+	runThrottledSearch(ctx, c.endpointLostSignal, c.takeLostEndpoints, func(lost lostEndpoints) {
 		if _, err := deleteMatchingFlows(c, table, lost, noFrontend, isStale); err != nil {
 			c.log.Warn("connections to endpoints that are gone may wait for an answer", "error", err)
 		}

@@ -27,14 +27,14 @@ func (c *Cleaner) MarkTableInstalled(family nfnl.Family, lookup FrontendLookup) 
 	defer c.mu.Unlock()
 
 	if c.table != nil {
-		c.newTables[family] = lookup
+		c.newTableLookups[family] = lookup
 		c.newTableSignal.Notify()
 	}
 }
 
 // FlushUntranslated immediately does the cleanup that MarkTableInstalled has scheduled and Run has not started yet. It
 // must be called before exiting, because the next process cannot tell that the table is new.
-func (c *Cleaner) FlushUntranslated() { c.cleanNewTables(c.table) }
+func (c *Cleaner) FlushUntranslated() { c.deletePendingUntranslatedFlows(c.table) }
 
 // runUntranslatedCleanup does the cleanup that MarkTableInstalled schedules, until ctx is canceled.
 func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, table Table) {
@@ -49,15 +49,15 @@ func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, table Table) {
 		if err := wake.Sleep(ctx, searchDelay); err != nil {
 			return
 		}
-		c.cleanNewTables(table)
+		c.deletePendingUntranslatedFlows(table)
 	}
 }
 
-// cleanNewTables dequeues the IP families that have a new nftables table, and deletes their untranslated flows.
-func (c *Cleaner) cleanNewTables(table Table) {
+// deletePendingUntranslatedFlows dequeues the IP families that have a new nftables table, and deletes their untranslated flows.
+func (c *Cleaner) deletePendingUntranslatedFlows(table Table) {
 	c.mu.Lock()
-	newTables := c.newTables
-	c.newTables = map[nfnl.Family]FrontendLookup{}
+	newTables := c.newTableLookups
+	c.newTableLookups = map[nfnl.Family]FrontendLookup{}
 	c.mu.Unlock()
 
 	for family, lookup := range newTables {

@@ -33,22 +33,22 @@ const filterTable = "filter"
 
 // acceptChain describes one of our iptables chains, whose rules accept packets.
 type acceptChain struct {
-	parent   string // the built-in chain that jumps to this one
-	name     string
-	protocol uint8           // IP protocol that all rules require; 0 means any
-	matches  []xtables.Match // each match becomes one ACCEPT rule
+	builtInChain string // the built-in chain that jumps to this one
+	name         string
+	protocol     uint8           // IP protocol that all rules require; 0 means any
+	matches      []xtables.Match // each match becomes one ACCEPT rule
 }
 
 // acceptChains returns the chains that a node with these health check node ports needs.
 func acceptChains(healthCheckPorts []uint16) []acceptChain {
-	input := acceptChain{parent: "INPUT", name: "MINATO-NODEPORTS", protocol: unix.IPPROTO_TCP}
+	input := acceptChain{builtInChain: "INPUT", name: "MINATO-NODEPORTS", protocol: unix.IPPROTO_TCP}
 	for _, port := range healthCheckPorts {
 		input.matches = append(input.matches, xtables.MatchTCPPort(port))
 	}
 
 	forward := acceptChain{
-		parent: "FORWARD",
-		name:   "MINATO-FORWARD",
+		builtInChain: "FORWARD",
+		name:         "MINATO-FORWARD",
 		matches: []xtables.Match{
 			xtables.MatchMark(rules.MasqueradeMark),
 			xtables.MatchState(xtables.StateEstablishedRelated),

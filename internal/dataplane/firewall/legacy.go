@@ -11,7 +11,7 @@ import (
 // ensureLegacyChains adds any missing chains, rules and jumps to the filter table of iptables-legacy.
 func ensureLegacyChains(table *xtables.Table, chains []acceptChain) (changed bool) {
 	for _, want := range chains {
-		parent := table.Chain(want.parent)
+		parent := table.Chain(want.builtInChain)
 		if parent == nil {
 			continue
 		}

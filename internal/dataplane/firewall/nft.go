@@ -43,11 +43,11 @@ func (n nftFilter) commitBatch(family nfnl.Family, b *nfnl.Batch) error {
 // ensureChain adds the operations to b that write one of our chains and the jump to it, unless both are already
 // correct.
 func (n nftFilter) ensureChain(b *nfnl.Batch, family nfnl.Family, want acceptChain) error {
-	parent, exists, err := n.Chain(family, filterTable, want.parent)
+	parent, exists, err := n.Chain(family, filterTable, want.builtInChain)
 	if err != nil || !exists {
 		return err
 	}
-	parentRules, err := n.Rules(family, filterTable, want.parent)
+	parentRules, err := n.Rules(family, filterTable, want.builtInChain)
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func (n nftFilter) ensureChain(b *nfnl.Batch, family nfnl.Family, want acceptCha
 	jump := nfnl.Rule{
 		Family: family,
 		Table:  filterTable,
-		Chain:  want.parent,
+		Chain:  want.builtInChain,
 		Exprs:  []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Jump, Chain: want.name})},
 	}
 	if position := jumpPosition(targets); position == 0 {

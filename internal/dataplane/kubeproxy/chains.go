@@ -54,7 +54,7 @@ func (t *iptablesTable) String() string {
 var tableNames = []string{"nat", "filter", "mangle"}
 
 const (
-	markChain        = "KUBE-MARK-MASQ"
+	markMasqChain    = "KUBE-MARK-MASQ"
 	postroutingChain = "KUBE-POSTROUTING"
 )
 
@@ -64,7 +64,7 @@ const (
 var kubeProxyChains = map[string][]string{
 	"nat": {
 		"KUBE-SERVICES", "KUBE-NODEPORTS", "KUBE-NODE-PORT", "KUBE-LOAD-BALANCER", "KUBE-PROXY-CANARY",
-		markChain, postroutingChain,
+		markMasqChain, postroutingChain,
 		"KUBE-SVC-", "KUBE-SVL-", "KUBE-SEP-", "KUBE-EXT-", "KUBE-FW-", "KUBE-XLB-",
 	},
 	"filter": {
@@ -119,19 +119,19 @@ var kubeProxyComments = []string{
 
 var builtInChains = []string{"PREROUTING", "INPUT", "FORWARD", "OUTPUT", "POSTROUTING"}
 
-// isEntryRule reports whether a rule is one of kube-proxy's jumps from a built-in chain to its own chains.
-func (t *iptablesTable) isEntryRule(rule iptablesRule) bool {
+// isJumpFromBuiltInChain reports whether a rule is one of kube-proxy's jumps from a built-in chain to its own chains.
+func (t *iptablesTable) isJumpFromBuiltInChain(rule iptablesRule) bool {
 	if !rule.hasKubeProxyComment || !slices.Contains(builtInChains, rule.chain) {
 		return false
 	}
-	return rule.target != markChain && t.isKubeProxyChain(rule.target)
+	return rule.target != markMasqChain && t.isKubeProxyChain(rule.target)
 }
 
-// planUnhook returns the change that stops kube-proxy's DNAT of new connections, but keeps its masquerading.
-func (t *iptablesTable) planUnhook(rules []iptablesRule) tableChange {
+// planStopDNAT returns the change that stops kube-proxy's DNAT of new connections, but keeps its masquerading.
+func (t *iptablesTable) planStopDNAT(rules []iptablesRule) tableChange {
 	var change tableChange
 	for _, rule := range rules {
-		if t.name == "nat" && t.isEntryRule(rule) && rule.target != postroutingChain {
+		if t.name == "nat" && t.isJumpFromBuiltInChain(rule) && rule.target != postroutingChain {
 			change.deletedRules = append(change.deletedRules, rule)
 		}
 	}
@@ -144,20 +144,20 @@ func (t *iptablesTable) planRemoval(rules []iptablesRule) tableChange {
 	// Find the chains to which the rules of other programs jump.
 	usedByOthers := map[string]bool{}
 	for _, rule := range rules {
-		if !t.isEntryRule(rule) && !t.isKubeProxyChain(rule.chain) {
+		if !t.isJumpFromBuiltInChain(rule) && !t.isKubeProxyChain(rule.chain) {
 			usedByOthers[rule.target] = true
 		}
 	}
 
-	// The CNI plugin portmap can jump to markChain to get its connections masqueraded. That needs the rules of both
-	// markChain and postroutingChain.
+	// The CNI plugin portmap can jump to markMasqChain to get its connections masqueraded. That needs the rules of both
+	// markMasqChain and postroutingChain.
 	keepsRules := func(chain string) bool {
-		return usedByOthers[markChain] && (chain == markChain || chain == postroutingChain)
+		return usedByOthers[markMasqChain] && (chain == markMasqChain || chain == postroutingChain)
 	}
 
 	change := tableChange{flushedChains: map[string]bool{}, deletedChains: map[string]bool{}}
 	for _, rule := range rules {
-		if t.isEntryRule(rule) && !keepsRules(rule.target) {
+		if t.isJumpFromBuiltInChain(rule) && !keepsRules(rule.target) {
 			change.deletedRules = append(change.deletedRules, rule)
 		}
 	}

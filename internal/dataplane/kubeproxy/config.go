@@ -43,7 +43,7 @@ func ParseConfig(text string) (Config, error) {
 		return Config{}, err
 	}
 
-	r := &configReader{values: map[string]json.RawMessage{}}
+	r := &configReader{unreadSettings: map[string]json.RawMessage{}}
 	r.flatten("", raw)
 	kind := readSetting[string](r, "kind")
 	if kind != "KubeProxyConfiguration" {
@@ -61,7 +61,7 @@ func ParseConfig(text string) (Config, error) {
 		MetricsAddr: parseSetting(r, "metricsBindAddress", parseMetricsAddr),
 		Conntrack:   r.readConntrackLimits(),
 	}
-	if !cfg.MetricsAddr.IsValid() && bytes.ContainsRune(r.values["bindAddress"], ':') {
+	if !cfg.MetricsAddr.IsValid() && bytes.ContainsRune(r.unreadSettings["bindAddress"], ':') {
 		cfg.MetricsAddr = netip.IPv6Loopback() // kube-proxy's default follows the IP family of bindAddress
 	}
 
@@ -72,13 +72,13 @@ func ParseConfig(text string) (Config, error) {
 	}
 
 	// Reading a setting consumes it, so only the unsupported ones are left.
-	r.ignoreUnread(mode)
+	r.listUnreadAsIgnored(mode)
 	cfg.Ignored = r.ignored
 	return cfg, nil
 }
 
-// localhostGate is the feature gate that lets kube-proxy's nftables mode serve NodePorts on loopback addresses.
-const localhostGate = "KubeProxyNFTablesLocalhostNodePorts"
+// localhostNodePortsGate is the feature gate that lets kube-proxy's nftables mode serve NodePorts on loopback addresses.
+const localhostNodePortsGate = "KubeProxyNFTablesLocalhostNodePorts"
 
 // AddVersionDefaults writes the defaults of a Kubernetes version into a configuration, so that a stored copy has them
 // too. It returns an invalid configuration unchanged, for ParseConfig to report.
@@ -96,7 +96,7 @@ func AddVersionDefaults(text, kubernetesVersion string) string {
 	}
 
 	// Since Kubernetes 1.38 the gate is on by default. An explicit value in the configuration wins.
-	gates := map[string]json.RawMessage{localhostGate: encodeJSON(true)}
+	gates := map[string]json.RawMessage{localhostNodePortsGate: encodeJSON(true)}
 	maps.Copy(gates, explicitGates)
 	config["featureGates"] = encodeJSON(gates)
 	return string(encodeJSON(config))
@@ -105,15 +105,15 @@ func AddVersionDefaults(text, kubernetesVersion string) string {
 // configReader reads the settings of a configuration one by one. Reading a setting removes it, so that the unsupported
 // ones remain at the end.
 type configReader struct {
-	values  map[string]json.RawMessage // unread settings, by keys such as "conntrack.min"
-	ignored []string                   // becomes Config.Ignored
+	unreadSettings map[string]json.RawMessage // unread settings, by keys such as "conntrack.min"
+	ignored        []string                   // becomes Config.Ignored
 }
 
 // flatten stores value under key. If value is an object, it stores each of its fields under key.field, recursively.
 func (r *configReader) flatten(key string, value json.RawMessage) {
 	var section map[string]json.RawMessage
 	if err := json.Unmarshal(value, &section); err != nil {
-		r.values[strings.TrimPrefix(key, ".")] = value
+		r.unreadSettings[strings.TrimPrefix(key, ".")] = value
 	}
 	for name, inner := range section {
 		r.flatten(key+"."+name, inner)
@@ -166,7 +166,7 @@ func (r *configReader) readConntrackLimits() conntrack.Limits {
 // readLocalhostNodePorts reports whether kube-proxy would serve NodePorts on loopback addresses. It reads the settings
 // of both modes, so that neither is listed as unsupported.
 func (r *configReader) readLocalhostNodePorts(mode string, proxy model.KubeProxySettings) bool {
-	nftablesGate := readSetting[*bool](r, "featureGates."+localhostGate)
+	nftablesGate := readSetting[*bool](r, "featureGates."+localhostNodePortsGate)
 	iptablesSetting := readSetting[*bool](r, "iptables.localhostNodePorts")
 
 	switch mode {
@@ -178,11 +178,11 @@ func (r *configReader) readLocalhostNodePorts(mode string, proxy model.KubeProxy
 	return false
 }
 
-// ignoreUnread lists each setting that was not read as ignored, if it would have changed kube-proxy's behavior.
-func (r *configReader) ignoreUnread(mode string) {
-	for _, key := range slices.Sorted(maps.Keys(r.values)) {
-		value := string(r.values[key])
-		if hasEffect(mode, key, strings.Trim(value, `"`)) {
+// listUnreadAsIgnored lists each setting that was not read as ignored, if it would have changed kube-proxy's behavior.
+func (r *configReader) listUnreadAsIgnored(mode string) {
+	for _, key := range slices.Sorted(maps.Keys(r.unreadSettings)) {
+		value := string(r.unreadSettings[key])
+		if settingHasEffect(mode, key, strings.Trim(value, `"`)) {
 			r.ignored = append(r.ignored, key+": "+value)
 		}
 	}
@@ -192,11 +192,11 @@ func (r *configReader) ignoreUnread(mode string) {
 // value if the setting is missing or invalid, and lists an invalid one as ignored.
 func parseSetting[T, R any](r *configReader, key string, convert func(T) (R, error)) R {
 	var zero R
-	raw, ok := r.values[key]
+	raw, ok := r.unreadSettings[key]
 	if !ok {
 		return zero
 	}
-	delete(r.values, key)
+	delete(r.unreadSettings, key)
 
 	var value T
 	if err := json.Unmarshal(raw, &value); err != nil {
@@ -275,9 +275,9 @@ func parseMetricsAddr(s string) (netip.Addr, error) {
 	return addrPort.Addr(), nil
 }
 
-// defaultValues holds kube-proxy's non-zero defaults for the settings that minato does not support. Equivalent values
+// unsupportedSettingDefaults holds kube-proxy's non-zero defaults for the settings that minato does not support. Equivalent values
 // are separated by spaces.
-var defaultValues = map[string]string{
+var unsupportedSettingDefaults = map[string]string{
 	"bindAddress":                  "0.0.0.0 ::",
 	"healthzBindAddress":           "0.0.0.0 0.0.0.0:10256 :: [::]:10256",
 	"oomScoreAdj":                  "-999",
@@ -302,8 +302,8 @@ var irrelevantKeys = []string{
 	"resourceContainer", "conntrack.max",
 }
 
-// hasEffect reports whether a setting that minato does not support would change kube-proxy's behavior in this mode.
-func hasEffect(mode, key, value string) bool {
+// settingHasEffect reports whether a setting that minato does not support would change kube-proxy's behavior in this mode.
+func settingHasEffect(mode, key, value string) bool {
 	section, _, _ := strings.Cut(key, ".")
 	if slices.Contains(irrelevantKeys, key) || slices.Contains(irrelevantKeys, section) {
 		return false
@@ -319,6 +319,6 @@ func hasEffect(mode, key, value string) bool {
 	}
 
 	// The setting has no effect if it is empty, zero, or kube-proxy's default.
-	zeroOrDefault := strings.Fields("0 0s false [] " + defaultValues[key])
+	zeroOrDefault := strings.Fields("0 0s false [] " + unsupportedSettingDefaults[key])
 	return value != "" && !slices.Contains(zeroOrDefault, value)
 }

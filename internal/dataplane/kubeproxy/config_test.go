@@ -115,10 +115,10 @@ func TestLocalhostInNFTablesModeFollowsTheVersionAndTheGate(t *testing.T) {
 	}{
 		{"", named, false},
 		{"v1.37.3", named, false},
-		{"v1.37.3", named + "featureGates: {" + localhostGate + ": true}", true},
+		{"v1.37.3", named + "featureGates: {" + localhostNodePortsGate + ": true}", true},
 		{"v1.38.0-alpha.2", named, true},
 		{"v1.39.1+k3s1", named + "featureGates: null\nconntrack: {min: 2000000}", true},
-		{"v1.38.0", named + "featureGates: {" + localhostGate + ": false}", false},
+		{"v1.38.0", named + "featureGates: {" + localhostNodePortsGate + ": false}", false},
 		{"v1.38.0", "", false},
 	} {
 		got, err := ParseConfig(AddVersionDefaults("kind: KubeProxyConfiguration\nmode: nftables\n"+c.text, c.version))

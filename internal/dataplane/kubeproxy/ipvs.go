@@ -42,7 +42,7 @@ func (c *cleanup) removeIPVS() error {
 	if _, err := os.Stat("/proc/thread-self/net/ip_vs"); err == nil {
 		family, err := netlink.GenlFamilyGet("IPVS")
 		if err == nil {
-			err = c.removeVirtualServers(link, ipvsFamily(family.ID).sendRequest)
+			err = c.removeVirtualServers(link, ipvsNetlinkFamily(family.ID).sendRequest)
 		}
 		if err != nil {
 			return fmt.Errorf("remove the virtual servers of IPVS: %w", err)
@@ -70,12 +70,12 @@ const (
 	ipvsAttrPort     = 4
 )
 
-// ipvsFamily is the generic netlink family ID of IPVS.
-type ipvsFamily uint16
+// ipvsNetlinkFamily is the generic netlink family ID of IPVS.
+type ipvsNetlinkFamily uint16
 
 // sendRequest sends a command for one virtual server, or a dump request for all if server is nil. It returns the
 // attributes of each response.
-func (f ipvsFamily) sendRequest(command uint8, server []byte) ([][]byte, error) {
+func (f ipvsNetlinkFamily) sendRequest(command uint8, server []byte) ([][]byte, error) {
 	req := nl.NewNetlinkRequest(int(f), unix.NLM_F_ACK)
 	req.AddRawData([]byte{command, 1, 0, 0}) // struct genlmsghdr, version 1
 	if server == nil {

@@ -77,7 +77,7 @@ func Cleanup(ctx context.Context, ns netns.NS, out io.Writer) error {
 		return fmt.Errorf("remove the rules of kube-proxy: %w", err)
 	}
 
-	if !c.reported {
+	if !c.hasOutput {
 		c.report("kube-proxy has left nothing on this node")
 	}
 	return nil
@@ -95,12 +95,12 @@ func doInNamespace(ns netns.NS, f func(*nfnl.Conn) error) error {
 
 // cleanup holds the state of one call of Cleanup.
 type cleanup struct {
-	out      io.Writer
-	reported bool // at least one line was written to out
+	out       io.Writer
+	hasOutput bool // at least one line was written to out
 }
 
 func (c *cleanup) report(format string, args ...any) {
-	c.reported = true
+	c.hasOutput = true
 	fmt.Fprintf(c.out, format+"\n", args...)
 }
 
@@ -108,8 +108,8 @@ func (c *cleanup) report(format string, args ...any) {
 func (c *cleanup) removeAll(conn *nfnl.Conn) error {
 	// First stop DNAT of new connections, and wait for packets in flight. A packet that got DNAT but missed
 	// masquerading would break its connection permanently.
-	iptablesErr := c.editIPTables(conn, (*iptablesTable).planUnhook)
-	nftablesErr := unhookNFTablesMode(conn)
+	iptablesErr := c.editIPTables(conn, (*iptablesTable).planStopDNAT)
+	nftablesErr := stopNFTablesModeDNAT(conn)
 	if err := errors.Join(iptablesErr, nftablesErr); err != nil {
 		return err
 	}

@@ -104,9 +104,9 @@ func findNFTablesModeTables(conn *nfnl.Conn) ([]nfnl.Family, error) {
 	return withTable, nil
 }
 
-// unhookNFTablesMode stops the DNAT of new connections in kube-proxy's nftables mode, but keeps its masquerading. It
+// stopNFTablesModeDNAT stops the DNAT of new connections in kube-proxy's nftables mode, but keeps its masquerading. It
 // flushes the filter chains in the same transaction, because they reject untranslated connections to ClusterIPs.
-func unhookNFTablesMode(conn *nfnl.Conn) error {
+func stopNFTablesModeDNAT(conn *nfnl.Conn) error {
 	b := nfnl.NewBatch()
 	for _, family := range families {
 		chains, err := conn.Chains(family, nftablesModeTable)

@@ -45,11 +45,11 @@ type Config struct {
 // Server manages the loopback listeners of one node. Create it with New and start it with Run. Withdraw and Publish may
 // be called before and during Run.
 type Server struct {
-	cfg          Config
-	targetAddrs  atomic.Pointer[[]netip.Addr]   // node addresses to forward to; see findTargetAddrs
-	lastSnapshot atomic.Pointer[model.Snapshot] // passed to the last Publish
-	forwarder    *portforward.Forwarder
-	portsClosed  chan struct{} // closed once Run has closed all ports
+	cfg             Config
+	forwardingAddrs atomic.Pointer[[]netip.Addr]   // node addresses to forward to; see findForwardingAddrs
+	lastSnapshot    atomic.Pointer[model.Snapshot] // passed to the last Publish
+	forwarder       *portforward.Forwarder
+	portsClosed     chan struct{} // closed once Run has closed all ports
 
 	mu             sync.Mutex // guards all fields below
 	closed         bool
@@ -217,8 +217,8 @@ func (s *Server) Publish(ctx context.Context, next *model.Snapshot, held func(mo
 
 	// If the node has changed, find out again to which of its addresses connections are forwarded.
 	if last := s.lastSnapshot.Load(); last == nil || last.Node != next.Node {
-		targets := s.findTargetAddrs(next.Node)
-		s.targetAddrs.Store(&targets)
+		targets := s.findForwardingAddrs(next.Node)
+		s.forwardingAddrs.Store(&targets)
 	}
 
 	names := s.servicesToCheck(next)

@@ -36,7 +36,7 @@ func (d *portDialer) chooseTarget() (netip.AddrPort, bool) {
 	svc := snapshot.Service(d.service)
 
 	// Skip a node address if another frontend of the Service has the same port there, and so shadows the NodePort.
-	for _, nodeAddr := range *d.server.targetAddrs.Load() {
+	for _, nodeAddr := range *d.server.forwardingAddrs.Load() {
 		target := netip.AddrPortFrom(nodeAddr, d.addr.Port())
 		shadowed := svc != nil && svc.IsNodePortShadowed(target, d.addr.protocol)
 		if nodeAddr.Is6() == d.addr.Addr().Is6() && !shadowed {
@@ -77,8 +77,8 @@ func (d *portDialer) chooseBackend(backends []*model.Backend, hasAffinity bool) 
 	return chosen, chosen.IsValid()
 }
 
-// findTargetAddrs returns the addresses at which nftables serves the node's NodePorts, in order of preference.
-func (s *Server) findTargetAddrs(node *model.Node) []netip.Addr {
+// findForwardingAddrs returns the addresses at which nftables serves the node's NodePorts, in order of preference.
+func (s *Server) findForwardingAddrs(node *model.Node) []netip.Addr {
 	if node == nil {
 		return nil
 	}

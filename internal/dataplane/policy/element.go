@@ -45,7 +45,7 @@ type stepBuilder struct {
 	step         Step
 	lastID       uint32
 	elementCount int // counted against MaxElements
-	work         int // done by the current Update or Reap; counted against maxWork
+	workUnits    int // done by the current Update or Reap; counted against maxWorkUnits
 }
 
 func (b *stepBuilder) newID() uint32 {
@@ -61,9 +61,9 @@ func (b *stepBuilder) removeElement(e Element) {
 	b.step = append(b.step, Op{Element: e, Delete: true})
 }
 
-// overLimit reports whether the plan has exceeded MaxElements or maxWork.
-func (b *stepBuilder) overLimit() bool {
-	return b.elementCount > MaxElements || b.work > maxWork
+// isOverLimit reports whether the plan has exceeded MaxElements or maxWorkUnits.
+func (b *stepBuilder) isOverLimit() bool {
+	return b.elementCount > MaxElements || b.workUnits > maxWorkUnits
 }
 
 // takeStep returns the operations collected so far, and starts a new step.
@@ -75,6 +75,6 @@ func (b *stepBuilder) takeStep() Step {
 
 // chargeWork adds work to the total, and attributes it to policy p.
 func (b *stepBuilder) chargeWork(p *policy, work int) {
-	b.work += work
-	p.work += work
+	b.workUnits += work
+	p.workUnits += work
 }

@@ -15,16 +15,16 @@ type sharedPortList struct {
 
 // grantTable maintains the elements of SetGrant and the port lists that they refer to.
 type grantTable struct {
-	builder *stepBuilder
-	lists   map[string]*sharedPortList
+	builder   *stepBuilder
+	portLists map[string]*sharedPortList
 }
 
 func newGrantTable(builder *stepBuilder) *grantTable {
-	return &grantTable{builder: builder, lists: map[string]*sharedPortList{}}
+	return &grantTable{builder: builder, portLists: map[string]*sharedPortList{}}
 }
 
 // grantElement returns the SetGrant element that maps a subject and a class to a port list. A nil class means any peer.
-func grantElement(s *subject, c *class, l *sharedPortList) Element {
+func grantElement(s *subject, c *peerClass, l *sharedPortList) Element {
 	e := Element{Set: SetGrant, Key: [2]uint32{s.id}, Value: [2]uint32{l.id}}
 	if c != nil {
 		e.Key[1] = c.id
@@ -34,8 +34,8 @@ func grantElement(s *subject, c *class, l *sharedPortList) Element {
 
 // addGrant records which ports the pods of subject s allow for the peers in class c, or for any peer if c is nil. It
 // does nothing if the grant exists, or if the plan is over its limits.
-func (g *grantTable) addGrant(s *subject, c *class) {
-	if s.grants[c] != nil || g.builder.overLimit() {
+func (g *grantTable) addGrant(s *subject, c *peerClass) {
+	if s.grants[c] != nil || g.builder.isOverLimit() {
 		return
 	}
 
@@ -52,7 +52,7 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 
 	// Attribute the new elements to policies, so that LargestPolicies can find the expensive ones. A port list counts only
 	// for the grant that creates it.
-	list := g.internPortList(allowed)
+	list := g.getOrCreatePortList(allowed)
 	for r := range rules {
 		if list.refCount == 0 {
 			r.owner.elementCount += countPortElements(r.ports)
@@ -64,8 +64,8 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 
 	if c != nil {
 		// Charge the rarest term, because it is the one that sets this class apart from the others.
-		rarest := slices.MinFunc(c.terms, func(a, b *term) int { return len(a.classes) - len(b.classes) })
-		rarest.owner.elementCount++
+		rarest := slices.MinFunc(c.terms, func(a, b *peerTerm) int { return len(a.classes) - len(b.classes) })
+		rarest.firstPolicy.elementCount++
 	}
 
 	list.refCount++
@@ -74,16 +74,16 @@ func (g *grantTable) addGrant(s *subject, c *class) {
 	g.builder.elementCount++
 }
 
-// internPortList returns the shared list for the allowed ports. If there is none yet, it creates the list and its
+// getOrCreatePortList returns the shared list for the allowed ports. If there is none yet, it creates the list and its
 // elements.
-func (g *grantTable) internPortList(allowed portList) *sharedPortList {
+func (g *grantTable) getOrCreatePortList(allowed portList) *sharedPortList {
 	// Lists are deduplicated by the bytes of their ranges.
 	var key []byte
 	for _, s := range allowed {
 		key = binary.BigEndian.AppendUint64(key, uint64(s.first)<<32|uint64(s.last))
 	}
 
-	if list := g.lists[string(key)]; list != nil {
+	if list := g.portLists[string(key)]; list != nil {
 		return list
 	}
 
@@ -92,7 +92,7 @@ func (g *grantTable) internPortList(allowed portList) *sharedPortList {
 	if !slices.Equal(allowed, allPorts()) {
 		list.id = g.builder.newID()
 	}
-	g.lists[list.key] = list
+	g.portLists[list.key] = list
 
 	for e := range allowed.elements(list.id) {
 		g.builder.addElement(e)
@@ -102,7 +102,7 @@ func (g *grantTable) internPortList(allowed portList) *sharedPortList {
 }
 
 // removeGrant deletes the grant of subject s for class c, and also its port list if no other grant uses that.
-func (g *grantTable) removeGrant(s *subject, c *class) {
+func (g *grantTable) removeGrant(s *subject, c *peerClass) {
 	list := s.grants[c]
 	if list == nil {
 		return
@@ -114,7 +114,7 @@ func (g *grantTable) removeGrant(s *subject, c *class) {
 
 	list.refCount--
 	if list.refCount == 0 {
-		delete(g.lists, list.key)
+		delete(g.portLists, list.key)
 		for e := range list.ports.elements(list.id) {
 			g.builder.removeElement(e)
 			g.builder.elementCount--

@@ -9,7 +9,7 @@ import (
 
 // indexable lists the types that a set or an index can hold.
 type indexable interface {
-	*policy | *subject | *term | *class | *address | *rule
+	*policy | *subject | *peerTerm | *peerClass | *peerAddress | *rule
 }
 
 type set[T indexable] map[T]struct{}
@@ -55,8 +55,8 @@ func (x index[T]) itemsWithKeys(keys []string) iter.Seq[T] {
 
 // The scope of a label key is the name of a namespace, or one of these constants.
 const (
-	scopeAnyPod    = "*" // labels of pods in any namespace
-	scopeNamespace = "^" // labels of namespaces
+	scopeAnyNamespacePods = "*" // labels of pods in any namespace
+	scopeNamespaceLabels  = "^" // labels of namespaces
 )
 
 func labelKey(scope, label, value string) string { return scope + " " + label + "=" + value }
@@ -71,8 +71,8 @@ func labelKeys(scope string, labels map[string]string) []string {
 	return keys
 }
 
-// rangeKey returns the index key for the prefix a/bits. The length is rounded down to a multiple of PrefixStride.
-func rangeKey(a netip.Addr, bits int) string {
+// prefixIndexKey returns the index key for the prefix a/bits. The length is rounded down to a multiple of PrefixStride.
+func prefixIndexKey(a netip.Addr, bits int) string {
 	return netip.PrefixFrom(a, bits-bits%PrefixStride).Masked().String()
 }
 
@@ -80,14 +80,14 @@ func rangeKey(a netip.Addr, bits int) string {
 // the one whose keys have the fewest entries according to countEntries.
 func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key string) int) []string {
 	if peer.CIDR.IsValid() {
-		return []string{rangeKey(peer.CIDR.Addr(), peer.CIDR.Bits())}
+		return []string{prefixIndexKey(peer.CIDR.Addr(), peer.CIDR.Bits())}
 	}
 
 	// Without a namespace selector, the peer selects only pods in the policy's own namespace.
 	selectors := map[string]model.Selector{namespace: peer.Pods}
 	if peer.Namespaces != nil {
-		namespace = scopeAnyPod
-		selectors = map[string]model.Selector{scopeAnyPod: peer.Pods, scopeNamespace: *peer.Namespaces}
+		namespace = scopeAnyNamespacePods
+		selectors = map[string]model.Selector{scopeAnyNamespacePods: peer.Pods, scopeNamespaceLabels: *peer.Namespaces}
 	}
 
 	// If no requirement names a value, the key is the scope itself, under which all of its pods are stored.

@@ -20,15 +20,17 @@ const (
 // MaxElements limits the total number of prefix, grant and port elements for all policies.
 const MaxElements = 250_000
 
-// maxWork keeps one Update within a few seconds and a few hundred MB of memory. A comparison costs 1 unit of work, and
-// an entry in one of a term's sets costs setEntryWork.
+// maxWorkUnits keeps one Update within a few seconds and a few hundred MB of memory. A comparison costs 1 unit of work, and
+// an entry in one of a term's sets costs workUnitsPerSetEntry.
 const (
-	maxWork      = 20_000_000
-	setEntryWork = 4
+	maxWorkUnits         = 20_000_000
+	workUnitsPerSetEntry = 4
 )
 
-// budgetShare returns how much the policy uses of MaxElements or of maxWork, whichever is more. The unit is elements.
-func (p *policy) budgetShare() int { return max(p.elementCount, p.work/(maxWork/MaxElements)) }
+// budgetShare returns how much the policy uses of MaxElements or of maxWorkUnits, whichever is more. The unit is elements.
+func (p *policy) budgetShare() int {
+	return max(p.elementCount, p.workUnits/(maxWorkUnits/MaxElements))
+}
 
 // ErrTooLarge means that a Plan exceeds MaxElements or needs too much work. After this error, only LargestPolicies may
 // be called on the Plan.

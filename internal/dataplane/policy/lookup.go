@@ -12,7 +12,7 @@ import (
 // Elements yields all elements that the kernel should hold once the last step is applied.
 func (p *Plan) Elements() iter.Seq[Element] {
 	return func(yield func(Element) bool) {
-		for _, l := range p.subjects.grants.lists {
+		for _, l := range p.subjects.grants.portLists {
 			for e := range l.ports.elements(l.id) {
 				if !yield(e) {
 					return
@@ -32,7 +32,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 			if !yield(a.peerElement()) {
 				return
 			}
-			if a.isPod && !yield(a.podElement()) {
+			if a.hasPodElement && !yield(a.podElement()) {
 				return
 			}
 		}
@@ -42,7 +42,7 @@ func (p *Plan) Elements() iter.Seq[Element] {
 // HasPod reports whether addr belongs to a pod in the plan.
 func (p *Plan) HasPod(addr netip.Addr) bool {
 	a := p.peers.lookupAddr(addr)
-	return a != nil && a.isPod
+	return a != nil && a.hasPodElement
 }
 
 // Allows reports whether a pod's policies allow a connection with peer in direction d. It returns false for an unknown

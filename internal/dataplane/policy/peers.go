@@ -12,18 +12,18 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// address is an element of SetPeer: the address of a member, a prefix from an ipBlock, or both.
-type address struct {
+// peerAddress is an element of SetPeer: the address of a member, a prefix from an ipBlock, or both.
+type peerAddress struct {
 	prefix      netip.Prefix
 	member      *Member
 	ipBlockRefs int // number of references from the ipBlocks of terms
-	class       *class
+	class       *peerClass
 
-	isPod    bool // the address also has an element in SetPod
-	subjects subjectPair
+	hasPodElement bool // the address also has an element in SetPod
+	subjects      subjectPair
 }
 
-func (a *address) asEndpoint() netpol.Endpoint {
+func (a *peerAddress) asEndpoint() netpol.Endpoint {
 	e := netpol.Endpoint{Addrs: a.prefix, OutsideNarrowerBlocks: true}
 	if a.member != nil {
 		e.Pod = a.member.Pod
@@ -34,85 +34,85 @@ func (a *address) asEndpoint() netpol.Endpoint {
 
 // indexKeys returns a key for each prefix that contains the address, and for each label of its pods and their
 // namespaces.
-func (a *address) indexKeys() (keys []string) {
+func (a *peerAddress) indexKeys() (keys []string) {
 	for bits := 0; bits <= a.prefix.Bits(); bits += PrefixStride {
-		keys = append(keys, rangeKey(a.prefix.Addr(), bits))
+		keys = append(keys, prefixIndexKey(a.prefix.Addr(), bits))
 	}
 	if m := a.member; m != nil {
 		for _, pod := range append([]*netpol.Pod{m.Pod}, m.OtherPods...) {
-			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(scopeAnyPod, pod.Labels.Known),
+			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(scopeAnyNamespacePods, pod.Labels.Known),
 				// [1:] omits the key of the bare scope, which selectorKeys never returns for namespaces.
-				labelKeys(scopeNamespace, pod.NamespaceLabels.Known)[1:])
+				labelKeys(scopeNamespaceLabels, pod.NamespaceLabels.Known)[1:])
 		}
 	}
 	return keys
 }
 
-func (a *address) podElement() Element {
+func (a *peerAddress) podElement() Element {
 	return Element{Set: SetPod, Addrs: a.prefix, Value: [2]uint32{a.subjects[0].idOrZero(), a.subjects[1].idOrZero()}}
 }
 
-func (a *address) peerElement() Element {
+func (a *peerAddress) peerElement() Element {
 	return Element{Set: SetPeer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
 }
 
-// term is a NetworkPolicy peer. It is shared by all subjects whose rules contain an equal peer.
-type term struct {
-	id        uint32
-	key       string
-	peer      model.PolicyPeer
-	owner     *policy // the first policy that used the term
-	indexKeys []string
-	subjects  set[*subject]
-	classes   set[*class]
+// peerTerm is a NetworkPolicy peer. It is shared by all subjects whose rules contain an equal peer.
+type peerTerm struct {
+	id          uint32
+	key         string
+	peer        model.PolicyPeer
+	firstPolicy *policy // the first policy that used the term
+	indexKeys   []string
+	subjects    set[*subject]
+	classes     set[*peerClass]
 }
 
-// class is a group of addresses that match the same terms and have the same named ports.
-type class struct {
-	id       uint32
-	key      string
-	terms    []*term
-	server   *netpol.Pod // resolves named ports
-	refCount int
+// peerClass is a group of addresses that match the same terms and have the same named ports.
+type peerClass struct {
+	id           uint32
+	key          string
+	terms        []*peerTerm
+	namedPortPod *netpol.Pod // resolves named ports
+	refCount     int
 }
 
 // peerTable assigns each address to its class, and updates the classes when members or terms change.
 type peerTable struct {
-	builder      *stepBuilder
-	grants       *grantTable
-	addresses    map[netip.Prefix]*address
-	addressIndex index[*address]
-	terms        map[string]*term
-	termIndex    index[*term]
-	classes      map[string]*class
-	stale        set[*address] // addresses whose class must be recomputed
-	unused       set[*class]
+	builder        *stepBuilder
+	grants         *grantTable
+	addresses      map[netip.Prefix]*peerAddress
+	addressIndex   index[*peerAddress]
+	terms          map[string]*peerTerm
+	termIndex      index[*peerTerm]
+	classes        map[string]*peerClass
+	staleAddresses set[*peerAddress] // addresses whose class must be recomputed
+	unusedClasses  set[*peerClass]
 }
 
 func newPeerTable(builder *stepBuilder, g *grantTable) *peerTable {
 	return &peerTable{
-		builder:      builder,
-		grants:       g,
-		addresses:    map[netip.Prefix]*address{},
-		addressIndex: index[*address]{},
-		terms:        map[string]*term{},
-		termIndex:    index[*term]{},
-		classes:      map[string]*class{},
-		stale:        set[*address]{},
-		unused:       set[*class]{},
+		builder:        builder,
+		grants:         g,
+		addresses:      map[netip.Prefix]*peerAddress{},
+		addressIndex:   index[*peerAddress]{},
+		terms:          map[string]*peerTerm{},
+		termIndex:      index[*peerTerm]{},
+		classes:        map[string]*peerClass{},
+		staleAddresses: set[*peerAddress]{},
+		unusedClasses:  set[*peerClass]{},
 	}
 }
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-func (p *peerTable) lookupAddr(a netip.Addr) *address { return p.addresses[hostPrefix(a)] }
+func (p *peerTable) lookupAddr(a netip.Addr) *peerAddress { return p.addresses[hostPrefix(a)] }
 
 // updateAddress calls change on the address for prefix, which it creates if necessary, and marks the address as stale.
 // reclassifyStale later removes the address if nothing refers to it.
-func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*address)) *address {
+func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*peerAddress)) *peerAddress {
 	a := p.addresses[prefix]
 	if a == nil {
-		a = &address{prefix: prefix}
+		a = &peerAddress{prefix: prefix}
 		p.addresses[prefix] = a
 	} else {
 		p.addressIndex.remove(a.indexKeys(), a)
@@ -120,17 +120,17 @@ func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*address)) *a
 
 	change(a)
 	p.addressIndex.add(a.indexKeys(), a)
-	p.stale.add(a)
+	p.staleAddresses.add(a)
 	return a
 }
 
-func (p *peerTable) setMember(addr netip.Addr, m *Member) *address {
-	return p.updateAddress(hostPrefix(addr), func(a *address) { a.member = m })
+func (p *peerTable) setMember(addr netip.Addr, m *Member) *peerAddress {
+	return p.updateAddress(hostPrefix(addr), func(a *peerAddress) { a.member = m })
 }
 
-// internTerm returns the term for a peer of the policy owner, and creates it if necessary. Equal peers of different
+// getOrCreateTerm returns the term for a peer of the policy owner, and creates it if necessary. Equal peers of different
 // policies share one term.
-func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
+func (p *peerTable) getOrCreateTerm(peer model.PolicyPeer, owner *policy) *peerTerm {
 	// The key includes the policy's namespace only for a plain pod selector, whose meaning depends on that namespace.
 	key := fmt.Sprintf("%s %#v", owner.Namespace, peer.Pods)
 	if peer.CIDR.IsValid() {
@@ -144,14 +144,14 @@ func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
 	}
 
 	countEntries := func(key string) int { return len(p.addressIndex[key]) + len(p.termIndex[key]) }
-	t := &term{
-		id:        p.builder.newID(),
-		key:       key,
-		peer:      peer,
-		owner:     owner,
-		indexKeys: selectorKeys(peer, owner.Namespace, countEntries),
-		subjects:  set[*subject]{},
-		classes:   set[*class]{},
+	t := &peerTerm{
+		id:          p.builder.newID(),
+		key:         key,
+		peer:        peer,
+		firstPolicy: owner,
+		indexKeys:   selectorKeys(peer, owner.Namespace, countEntries),
+		subjects:    set[*subject]{},
+		classes:     set[*peerClass]{},
 	}
 
 	p.terms[key] = t
@@ -162,7 +162,7 @@ func (p *peerTable) internTerm(peer model.PolicyPeer, owner *policy) *term {
 }
 
 // releaseTerm records that subject s no longer uses term t. It deletes the term if no other subject does.
-func (p *peerTable) releaseTerm(t *term, s *subject) {
+func (p *peerTable) releaseTerm(t *peerTerm, s *subject) {
 	delete(t.subjects, s)
 	if len(t.subjects) == 0 {
 		delete(p.terms, t.key)
@@ -173,28 +173,28 @@ func (p *peerTable) releaseTerm(t *term, s *subject) {
 
 // applyTermChange updates the addresses after a term was added (delta 1) or removed (delta -1). It adjusts the
 // references to the term's prefixes, and marks the addresses that the term matches as stale.
-func (p *peerTable) applyTermChange(t *term, delta int) {
-	if p.builder.overLimit() {
+func (p *peerTable) applyTermChange(t *peerTerm, delta int) {
+	if p.builder.isOverLimit() {
 		return
 	}
 
 	for prefix := range alignedPrefixes(t.peer) {
-		p.updateAddress(prefix, func(a *address) { a.ipBlockRefs += delta })
+		p.updateAddress(prefix, func(a *peerAddress) { a.ipBlockRefs += delta })
 		p.builder.elementCount += delta
 	}
 
 	for a := range p.addressIndex.itemsWithKeys(t.indexKeys) {
 		if p.termMatches(t, a) {
-			p.stale.add(a)
+			p.staleAddresses.add(a)
 		}
 	}
 }
 
 // termMatches reports whether term t matches address a, and charges the comparison to the term's owner. It returns
 // false once the plan is over its limits.
-func (p *peerTable) termMatches(t *term, a *address) bool {
-	p.builder.chargeWork(t.owner, 1+len(t.peer.Except))
-	return !p.builder.overLimit() && a.asEndpoint().MatchesPeer(t.peer, t.owner.Namespace) == netpol.Yes
+func (p *peerTable) termMatches(t *peerTerm, a *peerAddress) bool {
+	p.builder.chargeWork(t.firstPolicy, 1+len(t.peer.Except))
+	return !p.builder.isOverLimit() && a.asEndpoint().MatchesPeer(t.peer, t.firstPolicy.Namespace) == netpol.Yes
 }
 
 // alignedPrefixes yields the CIDR of an ipBlock and its exceptions, split into prefixes whose length is a multiple of
@@ -235,17 +235,17 @@ func countAlignedPrefixes(peer model.PolicyPeer) (n int) {
 
 // reclassifyStale recomputes the class of each stale address, and deletes addresses that nothing refers to.
 func (p *peerTable) reclassifyStale() {
-	if len(p.stale) == 0 {
+	if len(p.staleAddresses) == 0 {
 		return
 	}
 
-	for a := range p.stale {
-		if p.builder.overLimit() {
+	for a := range p.staleAddresses {
+		if p.builder.isOverLimit() {
 			return
 		}
 
 		// An address that is neither a member nor part of an ipBlock is deleted, and next stays nil.
-		var next *class
+		var next *peerClass
 		if a.member != nil || a.ipBlockRefs > 0 {
 			next = p.classOf(a)
 		} else {
@@ -262,7 +262,7 @@ func (p *peerTable) reclassifyStale() {
 			p.builder.removeElement(a.peerElement())
 			a.class.refCount--
 			if a.class.refCount == 0 {
-				p.unused.add(a.class)
+				p.unusedClasses.add(a.class)
 			}
 		}
 
@@ -272,26 +272,26 @@ func (p *peerTable) reclassifyStale() {
 			p.builder.addElement(a.peerElement())
 		}
 	}
-	p.stale = set[*address]{}
+	p.staleAddresses = set[*peerAddress]{}
 }
 
 // classOf returns the class that an address belongs to. If the class is new, it also creates the grants for it.
-func (p *peerTable) classOf(a *address) *class {
+func (p *peerTable) classOf(a *peerAddress) *peerClass {
 	// Find the terms that match the address. The index may yield a term twice, so remove duplicates.
-	var terms []*term
+	var terms []*peerTerm
 	for t := range p.termIndex.itemsWithKeys(a.indexKeys()) {
 		if p.termMatches(t, a) {
 			terms = append(terms, t)
 		}
 	}
-	slices.SortFunc(terms, func(a, b *term) int { return int(a.id) - int(b.id) })
+	slices.SortFunc(terms, func(a, b *peerTerm) int { return int(a.id) - int(b.id) })
 	terms = slices.Compact(terms)
 
 	// A class is identified by its named ports and the IDs of its terms. Addresses that match no term share one class.
-	server := a.asEndpoint().Pod
+	namedPortPod := a.asEndpoint().Pod
 	var key []byte
 	if len(terms) > 0 {
-		key = []byte(namedPortsKey(server))
+		key = []byte(namedPortsKey(namedPortPod))
 	}
 	for _, t := range terms {
 		key = binary.BigEndian.AppendUint32(key, t.id)
@@ -301,7 +301,7 @@ func (p *peerTable) classOf(a *address) *class {
 		return c
 	}
 
-	c := &class{id: p.builder.newID(), key: string(key), terms: terms, server: server}
+	c := &peerClass{id: p.builder.newID(), key: string(key), terms: terms, namedPortPod: namedPortPod}
 	p.classes[c.key] = c
 
 	// The class is new, so every subject that uses one of its terms may need a grant for it.
@@ -309,7 +309,7 @@ func (p *peerTable) classOf(a *address) *class {
 	for _, t := range terms {
 		t.classes.add(c)
 		maps.Copy(subjects, t.subjects)
-		p.builder.chargeWork(t.owner, setEntryWork+len(t.subjects))
+		p.builder.chargeWork(t.firstPolicy, workUnitsPerSetEntry+len(t.subjects))
 	}
 	for s := range subjects {
 		p.grants.addGrant(s, c)
@@ -332,7 +332,7 @@ func namedPortsKey(pod *netpol.Pod) (key string) {
 
 // removeUnused deletes the classes that no address belongs to, along with their grants.
 func (p *peerTable) removeUnused() {
-	for c := range p.unused {
+	for c := range p.unusedClasses {
 		if c.refCount > 0 {
 			continue
 		}
@@ -344,5 +344,5 @@ func (p *peerTable) removeUnused() {
 			}
 		}
 	}
-	p.unused = set[*class]{}
+	p.unusedClasses = set[*peerClass]{}
 }

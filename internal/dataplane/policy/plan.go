@@ -54,7 +54,7 @@ type policy struct {
 	id           uint32
 	indexKeys    []string
 	elementCount int // elements attributed to this policy
-	work         int // planning work attributed to this policy
+	workUnits    int // planning work attributed to this policy
 }
 
 // New returns a Plan without policies and members.
@@ -68,11 +68,11 @@ func New() *Plan {
 		policyIndex: index[*policy]{},
 		peers:       peers,
 		subjects: &subjectTable{
-			builder: builder,
-			peers:   peers,
-			grants:  grants,
-			byKey:   map[string]*subject{},
-			unused:  set[*subject]{},
+			builder:        builder,
+			peers:          peers,
+			grants:         grants,
+			byKey:          map[string]*subject{},
+			unusedSubjects: set[*subject]{},
 		},
 	}
 }
@@ -81,7 +81,7 @@ func New() *Plan {
 // before any node starts the next. The egress and ingress checks of a connection may run on different nodes, so a pod
 // is first restricted to the traffic that both its old and its new policies allow.
 func (p *Plan) Update(changes Changes) (steps []Step, err error) {
-	p.builder.work = 0
+	p.builder.workUnits = 0
 	finishStep := func() {
 		p.peers.reclassifyStale()
 		if len(p.builder.step) > 0 {
@@ -101,7 +101,7 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 		}
 	}
 
-	finalSubjects := map[*address]subjectPair{}
+	finalSubjects := map[*peerAddress]subjectPair{}
 	for a, m := range affected {
 		if m != nil {
 			finalSubjects[a] = p.subjectsOf(m)
@@ -134,7 +134,7 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	}
 	finishStep()
 
-	if p.builder.overLimit() {
+	if p.builder.isOverLimit() {
 		return nil, ErrTooLarge
 	}
 	return steps, nil
@@ -142,8 +142,8 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 
 // setPolicies adds, replaces or deletes the changed policies. It returns the members that their old or new versions
 // select.
-func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) map[*address]*Member {
-	affected := map[*address]*Member{}
+func (p *Plan) setPolicies(changed map[model.ObjectName]*model.NetworkPolicy) map[*peerAddress]*Member {
+	affected := map[*peerAddress]*Member{}
 	markSelected := func(pol *policy) {
 		for a := range p.peers.addressIndex.itemsWithKeys(pol.indexKeys) {
 			if affected[a] == nil && pol.selectsMember(a.member) {
@@ -202,39 +202,39 @@ func (p *Plan) subjectsOf(m *Member) (subjects subjectPair) {
 }
 
 // setSubjects replaces the SetPod element of an address. Placeholders get no such element.
-func (p *Plan) setSubjects(a *address, to subjectPair) {
-	if (a.isPod && a.subjects == to) || a.member.IsPlaceholder {
+func (p *Plan) setSubjects(a *peerAddress, to subjectPair) {
+	if (a.hasPodElement && a.subjects == to) || a.member.IsPlaceholder {
 		return
 	}
 
 	p.removePod(a)
-	a.isPod = true
+	a.hasPodElement = true
 	a.subjects = to
 	p.subjects.addRefs(to, 1)
 	p.builder.addElement(a.podElement())
 }
 
 // removePod deletes the SetPod element of an address, if it has one.
-func (p *Plan) removePod(a *address) {
-	if a.isPod {
+func (p *Plan) removePod(a *peerAddress) {
+	if a.hasPodElement {
 		p.builder.removeElement(a.podElement())
 		p.subjects.addRefs(a.subjects, -1)
-		a.isPod = false
+		a.hasPodElement = false
 		a.subjects = subjectPair{}
 	}
 }
 
 // HasUnused reports whether Reap has work to do.
-func (p *Plan) HasUnused() bool { return len(p.subjects.unused)+len(p.peers.unused) > 0 }
+func (p *Plan) HasUnused() bool { return len(p.subjects.unusedSubjects)+len(p.peers.unusedClasses) > 0 }
 
 // Reap returns the steps that remove unused subjects and classes. Before applying them, the caller must wait for all
 // in-flight packets that may have read an element from before the last step.
 func (p *Plan) Reap() ([]Step, error) {
-	p.builder.work = 0
+	p.builder.workUnits = 0
 	p.peers.removeUnused()
 	p.subjects.removeUnused()
 	p.peers.reclassifyStale()
-	if p.builder.overLimit() {
+	if p.builder.isOverLimit() {
 		return nil, ErrTooLarge
 	}
 	return []Step{p.builder.takeStep()}, nil

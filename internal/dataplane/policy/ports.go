@@ -8,8 +8,8 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// pageSize is the number of consecutive ports that one element of SetPortPage covers.
-const pageSize = 256
+// portsPerPage is the number of consecutive ports that one element of SetPortPage covers.
+const portsPerPage = 256
 
 // portRange is an inclusive range of ports. Both ends are encoded with portKey.
 type portRange struct{ first, last uint32 }
@@ -24,12 +24,12 @@ func allPorts() portList { return portList{{first: 0, last: 1<<24 - 1}} }
 
 // appendRulePorts appends the ports of a policy rule, and resolves named ports against server. A rule without ports
 // allows all ports.
-func (ps portList) appendRulePorts(ports []model.PolicyPort, server *netpol.Pod) portList {
+func (ps portList) appendRulePorts(ports []model.PolicyPort, namedPortPod *netpol.Pod) portList {
 	if len(ports) == 0 {
 		return append(ps, allPorts()...)
 	}
 	for _, p := range ports {
-		for _, r := range netpol.ResolvePort(p, server) {
+		for _, r := range netpol.ResolvePort(p, namedPortPod) {
 			ps = append(ps, portRange{first: portKey(r.Protocol, r.First), last: portKey(r.Protocol, r.Last)})
 		}
 	}
@@ -83,9 +83,9 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 			for n := s.first; n <= s.last; n++ {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
 				// If a complete page starts at n, one element covers it, so skip the page's other ports.
-				if n%pageSize == 0 && n+pageSize-1 <= s.last {
+				if n%portsPerPage == 0 && n+portsPerPage-1 <= s.last {
 					e.Set = SetPortPage
-					n += pageSize - 1
+					n += portsPerPage - 1
 				}
 				if !yield(e) {
 					return

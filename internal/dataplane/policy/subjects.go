@@ -15,7 +15,7 @@ type subject struct {
 	id       uint32
 	key      string
 	ruleSets []*ruleSet // all must allow a connection; there are two while the pods switch policies
-	grants   map[*class]*sharedPortList
+	grants   map[*peerClass]*sharedPortList
 	refCount int
 }
 
@@ -28,9 +28,9 @@ func (s *subject) idOrZero() uint32 {
 
 // ruleSet holds the rules of a group of policies for one direction.
 type ruleSet struct {
-	policies    []*policy
-	server      *netpol.Pod       // resolves named ports; nil for egress, where the peer resolves them
-	rulesByTerm map[*term][]*rule // rules without peers are under the nil key
+	policies     []*policy
+	namedPortPod *netpol.Pod           // resolves named ports; nil for egress, where the peer resolves them
+	rulesByTerm  map[*peerTerm][]*rule // rules without peers are under the nil key
 }
 
 // rule is a rule of a policy, without its peers.
@@ -41,18 +41,18 @@ type rule struct {
 
 // allowedPorts returns the ports that the subject allows for class c, and the rules that apply to that class. A nil
 // class means any peer.
-func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*rule]) {
+func (s *subject) allowedPorts(c *peerClass) (allowed portList, contributing set[*rule]) {
 	// Start with all ports, and keep only those that every rule set allows.
 	allowed = allPorts()
 	contributing = set[*rule]{}
 	for _, rs := range s.ruleSets {
 		// Rules without peers, under the nil term, apply to every class. Named ports are resolved against the pod that
 		// receives the connection: the subject's own for ingress, and the class's for egress.
-		server := rs.server
-		terms := []*term{nil}
+		namedPortPod := rs.namedPortPod
+		terms := []*peerTerm{nil}
 		rules := set[*rule]{}
 		if c != nil {
-			server = cmp.Or(server, c.server)
+			namedPortPod = cmp.Or(namedPortPod, c.namedPortPod)
 			terms = append(terms, c.terms...)
 		}
 
@@ -64,7 +64,7 @@ func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*ru
 
 		var setPorts portList
 		for r := range rules {
-			setPorts = setPorts.appendRulePorts(r.ports, server)
+			setPorts = setPorts.appendRulePorts(r.ports, namedPortPod)
 			contributing.add(r)
 		}
 		allowed = allowed.intersect(setPorts.sortAndMerge())
@@ -74,11 +74,11 @@ func (s *subject) allowedPorts(c *class) (allowed portList, contributing set[*ru
 
 // subjectTable deduplicates subjects and tracks which of them are unused.
 type subjectTable struct {
-	builder *stepBuilder
-	peers   *peerTable
-	grants  *grantTable
-	byKey   map[string]*subject
-	unused  set[*subject]
+	builder        *stepBuilder
+	peers          *peerTable
+	grants         *grantTable
+	byKey          map[string]*subject
+	unusedSubjects set[*subject]
 }
 
 // subjectFor returns the subject for a pod, given the policies that select it. It returns nil if none of them isolates
@@ -110,28 +110,28 @@ func (st *subjectTable) subjectFor(d netpol.Direction, selecting set[*policy], p
 }
 
 // newRuleSet collects the rules of policies for direction d, and creates a term for each of their peers.
-func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, server *netpol.Pod) *ruleSet {
-	rs := &ruleSet{policies: policies, server: server, rulesByTerm: map[*term][]*rule{}}
+func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, namedPortPod *netpol.Pod) *ruleSet {
+	rs := &ruleSet{policies: policies, namedPortPod: namedPortPod, rulesByTerm: map[*peerTerm][]*rule{}}
 	for _, p := range policies {
 		rules, _ := d.Rules(*p.NetworkPolicy)
 		for _, r := range rules {
-			st.builder.chargeWork(p, setEntryWork*len(r.Peers))
+			st.builder.chargeWork(p, workUnitsPerSetEntry*len(r.Peers))
 			// Give up early; Update then returns ErrTooLarge.
-			if st.builder.work > maxWork {
+			if st.builder.workUnits > maxWorkUnits {
 				break
 			}
 
 			planned := &rule{owner: p, ports: r.Ports}
 			if len(r.Peers) == 0 {
 				rs.rulesByTerm[nil] = append(rs.rulesByTerm[nil], planned)
-				if server == nil && slices.ContainsFunc(r.Ports, isNamedPort) {
+				if namedPortPod == nil && slices.ContainsFunc(r.Ports, isNamedPort) {
 					// This egress rule names a port. Any pod may define that name, so treat all pods as peers.
 					r.Peers = []model.PolicyPeer{{Namespaces: new(model.Selector)}}
 				}
 			}
 
 			for _, peer := range r.Peers {
-				t := st.peers.internTerm(peer, p)
+				t := st.peers.getOrCreateTerm(peer, p)
 				rs.rulesByTerm[t] = append(rs.rulesByTerm[t], planned)
 			}
 		}
@@ -142,7 +142,7 @@ func (st *subjectTable) newRuleSet(d netpol.Direction, policies []*policy, serve
 func isNamedPort(p model.PolicyPort) bool { return p.Name != "" }
 
 // allTerms yields the terms in the subject's rules. It may yield a term more than once.
-func (s *subject) allTerms(yield func(*term) bool) {
+func (s *subject) allTerms(yield func(*peerTerm) bool) {
 	for _, rs := range s.ruleSets {
 		for t := range rs.rulesByTerm {
 			if t != nil && !yield(t) {
@@ -170,15 +170,15 @@ func (st *subjectTable) intersect(a, b *subject) *subject {
 
 // newSubject registers a subject, and creates its grants for any peer and for every class that its terms match.
 func (st *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
-	s := &subject{id: st.builder.newID(), key: key, ruleSets: ruleSets, grants: map[*class]*sharedPortList{}}
+	s := &subject{id: st.builder.newID(), key: key, ruleSets: ruleSets, grants: map[*peerClass]*sharedPortList{}}
 	st.byKey[key] = s
 	st.grants.addGrant(s, nil)
 
-	classes := set[*class]{}
+	classes := set[*peerClass]{}
 	for t := range s.allTerms {
 		t.subjects.add(s)
-		st.builder.chargeWork(t.owner, setEntryWork+len(t.classes))
-		if !st.builder.overLimit() {
+		st.builder.chargeWork(t.firstPolicy, workUnitsPerSetEntry+len(t.classes))
+		if !st.builder.isOverLimit() {
 			maps.Copy(classes, t.classes)
 		}
 	}
@@ -197,14 +197,14 @@ func (st *subjectTable) addRefs(subjects subjectPair, delta int) {
 		}
 		s.refCount += delta
 		if s.refCount == 0 {
-			st.unused.add(s)
+			st.unusedSubjects.add(s)
 		}
 	}
 }
 
 // removeUnused deletes the subjects that no pod refers to, along with their grants, and releases their terms.
 func (st *subjectTable) removeUnused() {
-	for s := range st.unused {
+	for s := range st.unusedSubjects {
 		if s.refCount > 0 {
 			continue
 		}
@@ -220,5 +220,5 @@ func (st *subjectTable) removeUnused() {
 			}
 		}
 	}
-	st.unused = set[*subject]{}
+	st.unusedSubjects = set[*subject]{}
 }

@@ -11,59 +11,59 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// direction is the source and destination of the packets that one peer of a connection sends, as they arrive at the
+// packetTuple is the source and destination of the packets that one peer of a connection sends, as they arrive at the
 // node.
-type direction struct{ from, to netip.AddrPort }
+type packetTuple struct{ from, to netip.AddrPort }
 
-func fromClient(c model.Connection) direction {
-	return direction{from: c.Client, to: c.Frontend}
+func tupleFromClient(c model.Connection) packetTuple {
+	return packetTuple{from: c.Client, to: c.Frontend}
 }
 
-func fromBackend(c model.Connection) direction {
-	return direction{from: c.Backend, to: c.TranslatedClient}
+func tupleFromBackend(c model.Connection) packetTuple {
+	return packetTuple{from: c.Backend, to: c.TranslatedClient}
 }
 
-func (d direction) family() nfnl.Family { return nfnl.FamilyOf(d.from.Addr()) }
+func (d packetTuple) family() nfnl.Family { return nfnl.FamilyOf(d.from.Addr()) }
 
 // encodeKey returns the direction as the key of an nftables set: source . destination . source port . destination port.
-func (d direction) encodeKey() []byte {
-	ports := bigEndian(d.from.Port(), 0, d.to.Port(), 0)
+func (d packetTuple) encodeKey() []byte {
+	ports := encodeBigEndian(d.from.Port(), 0, d.to.Port(), 0)
 	return slices.Concat(d.from.Addr().AsSlice(), d.to.Addr().AsSlice(), ports)
 }
 
-// portsLen is the number of bytes that the two ports take in a key. Each is padded to four bytes.
-const portsLen = 8
+// keyPortsLen is the number of bytes that the two ports take in a key. Each is padded to four bytes.
+const keyPortsLen = 8
 
-// decodeDirection is the inverse of direction.encodeKey.
-func decodeDirection(key []byte) direction {
-	addrs := key[:len(key)-portsLen]
-	ports := key[len(key)-portsLen:]
+// decodeTuple is the inverse of direction.encodeKey.
+func decodeTuple(key []byte) packetTuple {
+	addrs := key[:len(key)-keyPortsLen]
+	ports := key[len(key)-keyPortsLen:]
 	from, _ := netip.AddrFromSlice(addrs[:len(addrs)/2])
 	to, _ := netip.AddrFromSlice(addrs[len(addrs)/2:])
 
-	return direction{
+	return packetTuple{
 		from: netip.AddrPortFrom(from, binary.BigEndian.Uint16(ports)),
-		to:   netip.AddrPortFrom(to, binary.BigEndian.Uint16(ports[portsLen/2:])),
+		to:   netip.AddrPortFrom(to, binary.BigEndian.Uint16(ports[keyPortsLen/2:])),
 	}
 }
 
-// directionSet returns the definition of an nftables set whose keys are encoded directions.
-func directionSet(f nfnl.Family, table, name string) nfnl.Set {
+// newTupleSet returns the definition of an nftables set whose keys are encoded directions.
+func newTupleSet(f nfnl.Family, table, name string) nfnl.Set {
 	h := f.Header()
 	return nfnl.Set{
 		Family:  f,
 		Table:   table,
 		Name:    name,
-		KeyLen:  2*h.AddrLen + portsLen,
+		KeyLen:  2*h.AddrLen + keyPortsLen,
 		KeyType: nfnl.Concat(h.AddrType, h.AddrType, nfnl.TypePort, nfnl.TypePort),
 	}
 }
 
-// loadDirection loads the key of the packet's direction into the registers from R(0) on.
-func loadDirection(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 0, 1) }
+// loadTuple loads the key of the packet's direction into the registers from R(0) on.
+func loadTuple(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 0, 1) }
 
-// loadReverseDirection is like loadDirection, but swaps source and destination.
-func loadReverseDirection(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 1, 0) }
+// loadReverseTuple is like loadTuple, but swaps source and destination.
+func loadReverseTuple(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 1, 0) }
 
 // loadAddrsAndPorts loads the packet's addresses and ports as a key. srcIndex and dstIndex, 0 or 1, say whether the
 // packet's source or its destination comes first.

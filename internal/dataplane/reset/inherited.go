@@ -23,8 +23,8 @@ import (
 // and exist only while they hold connections.
 const InheritedTableName = "minato-inherited"
 
-// setInherited is the map from a connection's backend-to-client direction to the ID of its conntrack flow.
-const setInherited = "connections"
+// inheritedConnsSet is the map from a connection's backend-to-client direction to the ID of its conntrack flow.
+const inheritedConnsSet = "connections"
 
 // pruneInterval is how often InheritedConns checks whether its connections are still open.
 const pruneInterval = time.Minute
@@ -36,14 +36,14 @@ type InheritedConns struct {
 	ns        netns.NS
 	dataplane Dataplane
 
-	writeMu sync.Mutex           // serializes updates; separate from mu so that Has does not wait for a transaction
-	mu      sync.Mutex           // guards flows
-	flows   map[direction]uint32 // conntrack flow IDs, by backend-to-client direction
+	writeMu sync.Mutex             // serializes updates; separate from mu so that Has does not wait for a transaction
+	mu      sync.Mutex             // guards flows
+	flows   map[packetTuple]uint32 // conntrack flow IDs, by backend-to-client direction
 }
 
 // OpenInherited loads the connections that earlier processes have recorded. The result is usable even after an error.
 func OpenInherited(ns netns.NS, dataplane Dataplane) (*InheritedConns, error) {
-	inherited := &InheritedConns{ns: ns, dataplane: dataplane, flows: map[direction]uint32{}}
+	inherited := &InheritedConns{ns: ns, dataplane: dataplane, flows: map[packetTuple]uint32{}}
 	conn, err := nfnl.Open(ns)
 	if err != nil {
 		return inherited, err
@@ -51,8 +51,8 @@ func OpenInherited(ns netns.NS, dataplane Dataplane) (*InheritedConns, error) {
 	defer conn.Close()
 
 	for _, family := range []nfnl.Family{nfnl.IPv4, nfnl.IPv6} {
-		err := conn.Elements(family, InheritedTableName, setInherited, func() {}, func(e nfnl.Element) {
-			inherited.flows[decodeDirection(e.Key)] = nfnl.DecodeU32(e.Data)
+		err := conn.Elements(family, InheritedTableName, inheritedConnsSet, func() {}, func(e nfnl.Element) {
+			inherited.flows[decodeTuple(e.Key)] = nfnl.DecodeU32(e.Data)
 		})
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return inherited, err
@@ -67,15 +67,15 @@ func (ic *InheritedConns) Has(c model.Connection) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
 
-	id, ok := ic.flows[fromBackend(c)]
+	id, ok := ic.flows[tupleFromBackend(c)]
 	return ok && c.Protocol == model.TCP && (c.ID == id || c.ID == 0)
 }
 
 // Add records connections, in memory and in nftables.
 func (ic *InheritedConns) Add(connections []model.Connection) error {
-	return ic.updateFlows(func(flows map[direction]uint32) error {
+	return ic.updateFlows(func(flows map[packetTuple]uint32) error {
 		for _, c := range connections {
-			flows[fromBackend(c)] = c.ID
+			flows[tupleFromBackend(c)] = c.ID
 		}
 		return nil
 	})
@@ -93,7 +93,7 @@ func (ic *InheritedConns) Run(ctx context.Context) error {
 
 // Prune forgets the connections that are no longer open.
 func (ic *InheritedConns) Prune() error {
-	return ic.updateFlows(func(flows map[direction]uint32) error {
+	return ic.updateFlows(func(flows map[packetTuple]uint32) error {
 		if len(flows) == 0 {
 			return nil
 		}
@@ -120,7 +120,7 @@ func (ic *InheritedConns) Prune() error {
 }
 
 // updateFlows calls edit on a copy of the flows. If edit changed the copy, it replaces the tables in one transaction.
-func (ic *InheritedConns) updateFlows(edit func(map[direction]uint32) error) error {
+func (ic *InheritedConns) updateFlows(edit func(map[packetTuple]uint32) error) error {
 	ic.writeMu.Lock()
 	defer ic.writeMu.Unlock()
 
@@ -144,7 +144,7 @@ func (ic *InheritedConns) updateFlows(edit func(map[direction]uint32) error) err
 
 // newReplaceBatch returns the transaction that replaces the flows in the tables, from before to after. An IP family
 // without flows is left without a table.
-func newReplaceBatch(before, after map[direction]uint32) *nfnl.Batch {
+func newReplaceBatch(before, after map[packetTuple]uint32) *nfnl.Batch {
 	elementsByFamily := map[nfnl.Family][]nfnl.Element{}
 	// Include the families that had flows before, so that their tables are deleted even if no flow is left.
 	for d := range before {
@@ -164,14 +164,14 @@ func newReplaceBatch(before, after map[direction]uint32) *nfnl.Batch {
 			continue
 		}
 
-		set := directionSet(family, InheritedTableName, setInherited)
+		set := newTupleSet(family, InheritedTableName, inheritedConnsSet)
 		set.Flags = nfnl.Map
 		set.DataType = nfnl.TypeMark
 		set.DataLen = 4
 
 		b.AddTable(table)
 		b.AddSet(set)
-		b.AddElements(family, InheritedTableName, setInherited, elements...)
+		b.AddElements(family, InheritedTableName, inheritedConnsSet, elements...)
 	}
 	return b
 }

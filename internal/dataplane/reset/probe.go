@@ -19,8 +19,8 @@ import (
 // recognize probes by these numbers instead of a packet mark, because CNI plugins use the mark's bits.
 const probeSeqAck = "minato-r"
 
-// errFirewall reports that netfilter has dropped a probe. Such a firewall also drops the reset.
-var errFirewall = errors.New("the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
+// errBlockedByFirewall reports that netfilter has dropped a probe. Such a firewall also drops the reset.
+var errBlockedByFirewall = errors.New("the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
 
 // sendProbes sends one probe to the client and one to the backend of each connection. It records in b.probed the
 // connections whose client probe has left the node.
@@ -29,7 +29,7 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 	// repeated SYN or SYN-ACK pass. Other firewalls may do the opposite. So the probes to clients alternate between
 	// SYN-ACK and ACK.
 	var clientFlags uint8 = nfnl.ACK
-	if b.round%2 == 0 {
+	if b.completedRounds%2 == 0 {
 		clientFlags = nfnl.SYN | nfnl.ACK
 	}
 
@@ -40,22 +40,22 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 		for _, c := range b.connections {
 			// Probe the client in the name of the Service. If the firewall drops the probe, continue with the others.
 			err := sockets.sendProbe(c.Frontend, c.Client, clientFlags)
-			if err != nil && !errors.Is(err, errFirewall) {
+			if err != nil && !errors.Is(err, errBlockedByFirewall) {
 				return err
 			}
 			if err == nil {
-				b.probed[c] = true
+				b.clientProbeSent[c] = true
 			}
 
 			// Probe the backend in the name of the client.
 			err = sockets.sendProbe(c.TranslatedClient, c.Backend, nfnl.SYN)
-			if err != nil && !errors.Is(err, errFirewall) { // the client does not depend on the backend's reset
+			if err != nil && !errors.Is(err, errBlockedByFirewall) { // the client does not depend on the backend's reset
 				return err
 			}
 		}
 
-		if len(b.probed) < len(b.connections) {
-			return errFirewall
+		if len(b.clientProbeSent) < len(b.connections) {
+			return errBlockedByFirewall
 		}
 		return nil
 	})
@@ -91,7 +91,7 @@ func (s rawSockets) closeAll() {
 	clear(s)
 }
 
-// sendProbe sends one probe. It returns an error only if no socket can be opened, or errFirewall if netfilter drops the
+// sendProbe sends one probe. It returns an error only if no socket can be opened, or errBlockedByFirewall if netfilter drops the
 // probe. Other errors are ignored, because a dead peer is expected to be unreachable.
 func (s rawSockets) sendProbe(from, to netip.AddrPort, flags uint8) error {
 	family, addr := netns.Sockaddr(netip.AddrPortFrom(to.Addr(), 0))
@@ -102,7 +102,7 @@ func (s rawSockets) sendProbe(from, to netip.AddrPort, flags uint8) error {
 
 		err := unix.Sendto(s[family], buildProbePacket(from, to, flags), 0, addr)
 		if errors.Is(err, unix.EPERM) {
-			return errFirewall
+			return errBlockedByFirewall
 		}
 		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOBUFS) {
 			break
@@ -132,8 +132,8 @@ func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
 	addrs := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice())
 
 	// The TCP header, up to the checksum.
-	ports := bigEndian(from.Port(), to.Port())
-	tcpHeader := slices.Concat(ports, []byte(probeSeqAck), []byte{dataOffset, flags}, bigEndian(window))
+	ports := encodeBigEndian(from.Port(), to.Port())
+	tcpHeader := slices.Concat(ports, []byte(probeSeqAck), []byte{dataOffset, flags}, encodeBigEndian(window))
 
 	// The checksum also covers a pseudo-header with the addresses, the protocol and the length.
 	sum := uint32(unix.IPPROTO_TCP + tcpHeaderLen)
@@ -143,11 +143,11 @@ func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
 	checksum := ^uint16((sum-1)%0xffff + 1) // fold the carries into 16 bits, then invert
 
 	const urgentPointer = 0
-	return slices.Concat(ipHeader, addrs, tcpHeader, bigEndian(checksum, urgentPointer))
+	return slices.Concat(ipHeader, addrs, tcpHeader, encodeBigEndian(checksum, urgentPointer))
 }
 
-// bigEndian encodes 16-bit words in network byte order.
-func bigEndian(words ...uint16) []byte {
+// encodeBigEndian encodes 16-bit words in network byte order.
+func encodeBigEndian(words ...uint16) []byte {
 	var b []byte
 	for _, word := range words {
 		b = binary.BigEndian.AppendUint16(b, word)

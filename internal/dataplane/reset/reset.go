@@ -65,12 +65,12 @@ type Resetter struct {
 // resetBatch tracks the connections whose resets were set up in one transaction. CloseConnections runs its first round,
 // and Run all later ones.
 type resetBatch struct {
-	connections []model.Connection
-	unconfirmed []model.Connection        // connections whose client has not answered yet
-	probed      map[model.Connection]bool // connections whose client probe has passed the node's firewall
-	probeErr    error                     // result of the last sendProbes
-	round       int                       // number of completed rounds
-	done        func([]model.Connection, error)
+	connections     []model.Connection
+	awaitingAnswer  []model.Connection        // connections whose client has not answered yet
+	clientProbeSent map[model.Connection]bool // connections whose client probe has passed the node's firewall
+	probeErr        error                     // result of the last sendProbes
+	completedRounds int                       // number of completed rounds
+	reportResult    func([]model.Connection, error)
 }
 
 const (
@@ -138,7 +138,7 @@ func (r *Resetter) closeBatch(
 	}
 
 	// Send the first probes now, and leave the later rounds to Run.
-	batch := &resetBatch{connections: toReset, unconfirmed: toReset, probed: map[model.Connection]bool{}, done: done}
+	batch := &resetBatch{connections: toReset, awaitingAnswer: toReset, clientProbeSent: map[model.Connection]bool{}, reportResult: done}
 	r.runRound(batch)
 	r.reportProblem(batch.probeErr)
 
@@ -177,32 +177,32 @@ var errNoAnswer = errors.New("the client did not answer the probes; it is gone, 
 // runRound sends a batch's probes, if it is still in its probe rounds, and checks for answers. After the last round, it
 // reports the remaining connections as failed.
 func (r *Resetter) runRound(b *resetBatch) {
-	if b.round < probeRounds {
+	if b.completedRounds < probeRounds {
 		b.probeErr = b.sendProbes(r.cfg.Netns)
 	}
 	confirmErr := b.confirmResets(r.cfg.Netns)
 
-	b.round++
-	if b.round < totalRounds {
+	b.completedRounds++
+	if b.completedRounds < totalRounds {
 		return
 	}
 
 	// This was the last round. The reason for a failure depends on whether the client's probe has left the node.
 	var probed, unprobed []model.Connection
-	for _, c := range b.unconfirmed {
-		if b.probed[c] {
+	for _, c := range b.awaitingAnswer {
+		if b.clientProbeSent[c] {
 			probed = append(probed, c)
 		} else {
 			unprobed = append(unprobed, c)
 		}
 	}
-	b.done(probed, cmp.Or(confirmErr, errNoAnswer))
-	b.done(unprobed, cmp.Or(b.probeErr, errNoAnswer))
+	b.reportResult(probed, cmp.Or(confirmErr, errNoAnswer))
+	b.reportResult(unprobed, cmp.Or(b.probeErr, errNoAnswer))
 }
 
 // confirmResets passes the connections whose client has received a reset since the last call to b.done.
 func (b *resetBatch) confirmResets(ns netns.NS) error {
-	if len(b.unconfirmed) == 0 {
+	if len(b.awaitingAnswer) == 0 {
 		return nil
 	}
 
@@ -214,14 +214,14 @@ func (b *resetBatch) confirmResets(ns netns.NS) error {
 
 	var confirmed, unconfirmed []model.Connection
 	var firstErr error
-	for _, c := range b.unconfirmed {
-		// The rules add a client to setAnswered when they send it a reset.
-		d := fromClient(c)
-		_, answered, err := conn.Element(d.family(), TableName, setAnswered, d.encodeKey())
+	for _, c := range b.awaitingAnswer {
+		// The rules add a client to answeredSet when they send it a reset.
+		d := tupleFromClient(c)
+		_, answered, err := conn.Element(d.family(), TableName, answeredSet, d.encodeKey())
 		firstErr = cmp.Or(firstErr, err)
 
 		// A firewall that drops the probe also drops the reset.
-		blocked := errors.Is(b.probeErr, errFirewall) && !b.probed[c]
+		blocked := errors.Is(b.probeErr, errBlockedByFirewall) && !b.clientProbeSent[c]
 		if answered && !blocked {
 			confirmed = append(confirmed, c)
 		} else {
@@ -229,8 +229,8 @@ func (b *resetBatch) confirmResets(ns netns.NS) error {
 		}
 	}
 
-	b.unconfirmed = unconfirmed
-	b.done(confirmed, nil)
+	b.awaitingAnswer = unconfirmed
+	b.reportResult(confirmed, nil)
 	return firstErr
 }
 
@@ -292,7 +292,7 @@ func (r *Resetter) runNextRound() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.batches = slices.DeleteFunc(r.batches, func(b *resetBatch) bool { return b.round == totalRounds })
+	r.batches = slices.DeleteFunc(r.batches, func(b *resetBatch) bool { return b.completedRounds == totalRounds })
 	if len(r.batches) > 0 {
 		return true
 	}

@@ -16,12 +16,12 @@ import (
 const TableName = "minato-reset"
 
 const (
-	// setClosed holds both directions of each connection that is being reset.
-	setClosed = "ended"
-	// setAnswered collects the directions of setClosed in which a packet was rejected.
-	setAnswered = "answered"
-	// maxAnswered is the size of setAnswered. It exceeds both directions of all flows that a node tracks by default.
-	maxAnswered = 1 << 22
+	// closingConnsSet holds both directions of each connection that is being reset.
+	closingConnsSet = "ended"
+	// answeredSet collects the directions of closingConnsSet in which a packet was rejected.
+	answeredSet = "answered"
+	// answeredSetSize is the size of answeredSet. It exceeds both directions of all flows that a node tracks by default.
+	answeredSetSize = 1 << 22
 )
 
 // kubeRouterAllowMark is the packet mark bit with which kube-router's NetworkPolicies allow a packet. Probes and resets
@@ -33,7 +33,7 @@ const kubeRouterAllowMark = 0x10000
 func newRejectBatch(connections []model.Connection) *nfnl.Batch {
 	elementsByFamily := map[nfnl.Family][]nfnl.Element{}
 	for _, c := range connections {
-		for _, d := range []direction{fromClient(c), fromBackend(c)} {
+		for _, d := range []packetTuple{tupleFromClient(c), tupleFromBackend(c)} {
 			elementsByFamily[d.family()] = append(elementsByFamily[d.family()], nfnl.Element{Key: d.encodeKey()})
 		}
 	}
@@ -41,7 +41,7 @@ func newRejectBatch(connections []model.Connection) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	for family, elements := range elementsByFamily {
 		InstallTable(b, family)
-		b.AddElements(family, TableName, setClosed, elements...)
+		b.AddElements(family, TableName, closingConnsSet, elements...)
 	}
 	return b
 }
@@ -70,19 +70,19 @@ func InstallTable(b *nfnl.Batch, family nfnl.Family) {
 	addChain("output", nfnl.Output, rejectPriority, reject)
 }
 
-// addSets adds setClosed and setAnswered to a batch. Their elements expire after the last round.
+// addSets adds closingConnsSet and answeredSet to a batch. Their elements expire after the last round.
 func addSets(b *nfnl.Batch, family nfnl.Family) {
 	timeoutMS := uint64((totalRounds * roundInterval).Milliseconds())
 
-	closed := directionSet(family, TableName, setClosed)
+	closed := newTupleSet(family, TableName, closingConnsSet)
 	closed.Flags = nfnl.Timeout
 	closed.DefaultTimeoutMS = timeoutMS
 	b.AddSet(closed)
 
-	answered := directionSet(family, TableName, setAnswered)
+	answered := newTupleSet(family, TableName, answeredSet)
 	answered.Flags = nfnl.Timeout | nfnl.Dynamic
 	answered.DefaultTimeoutMS = timeoutMS
-	answered.Size = maxAnswered
+	answered.Size = answeredSetSize
 	b.AddSet(answered)
 }
 
@@ -96,11 +96,11 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 		nfnl.Payload(nfnl.TransportHeader, 8, 4, reg), // acknowledgment number
 		nfnl.Cmp(nfnl.Equal, reg, []byte(probeSeqAck[4:])),
 	}
-	// One of our resets has the RST flag, and is the reply to a direction in setClosed.
+	// One of our resets has the RST flag, and is the reply to a direction in closingConnsSet.
 	isOwnReset := slices.Concat(
 		nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual),
-		loadReverseDirection(header),
-		[]nfnl.Expr{nfnl.Lookup(setClosed, reg)},
+		loadReverseTuple(header),
+		[]nfnl.Expr{nfnl.Lookup(closingConnsSet, reg)},
 	)
 
 	// The bitwise operation sets kubeRouterAllowMark, and keeps the other bits of the mark.
@@ -115,7 +115,7 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 }
 
 // rejectRules returns the rules that answer a packet of a closed connection with a reset, and record its direction in
-// setAnswered. The kernel never answers a reset, so such a packet is only dropped.
+// answeredSet. The kernel never answers a reset, so such a packet is only dropped.
 func rejectRules(header nfnl.Header) [][]nfnl.Expr {
 	reg := nfnl.R(0)
 
@@ -124,12 +124,12 @@ func rejectRules(header nfnl.Header) [][]nfnl.Expr {
 	isAnswer := slices.Concat(
 		nfnl.MatchBits(nfnl.Ct(nfnl.CtState, reg), nfnl.CtStateNew|nfnl.CtStateInvalid, nfnl.NotEqual),
 		nfnl.MatchTCPFlags(nfnl.ACK|nfnl.RST, nfnl.NotEqual),
-		loadDirection(header),
-		[]nfnl.Expr{nfnl.Lookup(setClosed, reg)},
+		loadTuple(header),
+		[]nfnl.Expr{nfnl.Lookup(closingConnsSet, reg)},
 	)
 
 	// These are two rules, because a rule stops early if the set is full.
-	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountInSet(setAnswered, reg)})
+	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountInSet(answeredSet, reg)})
 	reject := slices.Concat(isAnswer, []nfnl.Expr{nfnl.Counter(), nfnl.RejectReset()})
 	return [][]nfnl.Expr{record, reject}
 }

@@ -9,9 +9,9 @@ import (
 
 // This file lists the ways in which backends may interpret a path.
 
-// lenientForms interprets an unescaped path like the most lenient backends, which treat backslashes as separators and
+// lenientPathForms interprets an unescaped path like the most lenient backends, which treat backslashes as separators and
 // ignore parameters after a semicolon. It returns two forms, because only some backends remove empty segments.
-func lenientForms(unescaped string) []string {
+func lenientPathForms(unescaped string) []string {
 	segments := strings.Split(strings.ReplaceAll(unescaped, "\\", "/"), "/")
 	for i, segment := range segments {
 		segments[i], _, _ = strings.Cut(segment, ";")
@@ -37,16 +37,16 @@ func unescapeRepeatedly(escaped string) string {
 	return escaped
 }
 
-// maxControlRuns limits the runs of control characters within a path. Each run adds alternative forms of the path, and
+// maxControlCharSequences limits the runs of control characters within a path. Each run adds alternative forms of the path, and
 // each form costs a lookup.
-const maxControlRuns = 4
+const maxControlCharSequences = 4
 
-// unsafeCharForms returns the ways in which backends may interpret an unescaped path that contains backslashes or
+// unsafeCharPathForms returns the ways in which backends may interpret an unescaped path that contains backslashes or
 // control characters. A backend may keep control characters, strip them, or truncate the path at any of them.
-func unsafeCharForms(unescaped string) ([]string, error) {
+func unsafeCharPathForms(unescaped string) ([]string, error) {
 	// Split the path at its control characters.
 	pieces := strings.FieldsFunc(unescaped, isControl)
-	if len(pieces) > maxControlRuns+1 || hasDotSegment(unescaped) {
+	if len(pieces) > maxControlCharSequences+1 || hasDotSegment(unescaped) {
 		return nil, ErrAmbiguousPath
 	}
 
@@ -60,12 +60,12 @@ func unsafeCharForms(unescaped string) ([]string, error) {
 	for _, variant := range slices.Compact(variants) {
 		slashed := strings.ReplaceAll(variant, "\\", "/")
 		forms = append(forms, mergeSlashes(variant), mergeSlashes(slashed))
-		forms = append(forms, lenientForms(variant)...)
+		forms = append(forms, lenientPathForms(variant)...)
 
 		// A backend may take the first segment of "//a/b" for a host name.
 		if strings.HasPrefix(slashed, "//") {
 			_, afterHost, _ := strings.Cut(strings.TrimLeft(slashed, "/"), "/")
-			forms = append(forms, lenientForms("/"+afterHost)...)
+			forms = append(forms, lenientPathForms("/"+afterHost)...)
 		}
 	}
 	return forms, nil

@@ -20,14 +20,14 @@ func (p HostPattern) mapKey() string { return strings.TrimPrefix(p.Name, "*") }
 
 // HostMap maps host patterns to values. It is immutable, and the zero value is empty.
 type HostMap[V any] struct {
-	patterns   Map[string, V] // all patterns except multi-label wildcards, by HostPattern.mapKey
-	multiLabel Map[string, V] // multi-label wildcards, by HostPattern.mapKey
+	patterns            Map[string, V] // all patterns except multi-label wildcards, by HostPattern.mapKey
+	multiLabelWildcards Map[string, V] // multi-label wildcards, by HostPattern.mapKey
 }
 
 // mapFor returns the map that stores patterns of p's kind.
 func (h *HostMap[V]) mapFor(p HostPattern) *Map[string, V] {
 	if p.MultiLabel && strings.HasPrefix(p.Name, "*") {
-		return &h.multiLabel
+		return &h.multiLabelWildcards
 	}
 	return &h.patterns
 }
@@ -53,12 +53,12 @@ func (h HostMap[V]) Get(p HostPattern) V {
 }
 
 // Empty reports whether the map has no patterns.
-func (h HostMap[V]) Empty() bool { return h.patterns.Empty() && h.multiLabel.Empty() }
+func (h HostMap[V]) Empty() bool { return h.patterns.Empty() && h.multiLabelWildcards.Empty() }
 
 // All iterates over all values in unspecified order.
 func (h HostMap[V]) All() iter.Seq[V] {
 	return func(yield func(V) bool) {
-		for _, m := range []Map[string, V]{h.patterns, h.multiLabel} {
+		for _, m := range []Map[string, V]{h.patterns, h.multiLabelWildcards} {
 			for v := range m.Values() {
 				if !yield(v) {
 					return
@@ -86,8 +86,8 @@ func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (zero V)
 		}
 
 		// A multi-label wildcard may match any suffix. suffix[1:] skips the leading dot, to get to the next one.
-		for ; suffix != "" && !h.multiLabel.Empty(); suffix = trimFirstLabel(suffix[1:]) {
-			if v, ok := h.multiLabel.Get(suffix); ok && accept(v) {
+		for ; suffix != "" && !h.multiLabelWildcards.Empty(); suffix = trimFirstLabel(suffix[1:]) {
+			if v, ok := h.multiLabelWildcards.Get(suffix); ok && accept(v) {
 				return v
 			}
 		}

@@ -39,9 +39,9 @@ type Result struct {
 	Unmatched   *Rule          // the host's Unmatched rule; applies only if Rule is nil
 	TLSSettings *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
 
-	partition        string // OwnerNamespace of the chosen partition; empty if the host has no Partitions
-	hasNativeVariant bool   // the host has a NativeVariant
-	hasTLS           bool   // Rule's namespace configures TLS for Rule's host, or for a more specific matching host
+	partitionNamespace string // OwnerNamespace of the chosen partition; empty if the host has no Partitions
+	hasNativeVariant   bool   // the host has a NativeVariant
+	hasTLS             bool   // Rule's namespace configures TLS for Rule's host, or for a more specific matching host
 }
 
 // RedirectsToHTTPS reports whether the request is redirected to HTTPS if it arrived over plain HTTP.
@@ -123,8 +123,8 @@ func (p *Port) applyFallback(result *Result, req *Request, vars Variables) {
 
 // ruleSelector selects which rules of a host a lookup uses.
 type ruleSelector struct {
-	nativeVariant bool   // use Host.NativeVariant, if there is one
-	partition     string // OwnerNamespace of the partition to use; if empty, the path decides
+	useNativeVariant   bool   // use Host.NativeVariant, if there is one
+	partitionNamespace string // OwnerNamespace of the partition to use; if empty, the path decides
 }
 
 // checkNativeVariant repeats the lookup with minato's own path semantics instead of those of ingress-nginx, and keeps
@@ -136,18 +136,18 @@ func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variabl
 		return other
 	}
 
-	firstPartition := result.partition
-	native := lookup(ruleSelector{nativeVariant: true})
+	firstPartition := result.partitionNamespace
+	native := lookup(ruleSelector{useNativeVariant: true})
 	if !result.keepStricter(native) {
 		return false
 	}
-	if firstPartition == native.partition {
+	if firstPartition == native.partitionNamespace {
 		return true
 	}
 
 	// The two variants chose different namespaces. Compare both variants again, only within the namespace that won.
-	*result = lookup(ruleSelector{partition: result.partition})
-	native = lookup(ruleSelector{nativeVariant: true, partition: result.partition})
+	*result = lookup(ruleSelector{partitionNamespace: result.partitionNamespace})
+	native = lookup(ruleSelector{useNativeVariant: true, partitionNamespace: result.partitionNamespace})
 	return result.keepStricter(native)
 }
 
@@ -228,13 +228,13 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 		}
 
 		result.hasNativeVariant = host.NativeVariant != nil
-		if result.hasNativeVariant && selector.nativeVariant {
+		if result.hasNativeVariant && selector.useNativeVariant {
 			host = host.NativeVariant
 		}
 		// If several namespaces share the host, only the rules of one of them apply.
 		if host.Partitions != nil {
-			host = host.selectPartition(selector.partition, req, path, vars)
-			result.partition = host.OwnerNamespace
+			host = host.selectPartition(selector.partitionNamespace, req, path, vars)
+			result.partitionNamespace = host.OwnerNamespace
 		}
 
 		result.Rule = host.Rules.FirstMatch(path, vars)
@@ -306,7 +306,7 @@ func (p *Port) HostTLS(sni string) *TLSEntry {
 			namespace := serving.OwnerNamespace
 			entry = cmp.Or(h.TLS.ForNamespace(namespace), h.OtherNamespacesTLS.ForNamespace(namespace))
 			if substitute == nil && !hasDefault {
-				substitute = h.substituteTLS(serving)
+				substitute = h.substituteForDefaultCert(serving)
 			}
 		}
 		return entry != nil
@@ -314,9 +314,9 @@ func (p *Port) HostTLS(sni string) *TLSEntry {
 	return cmp.Or(entry, substitute)
 }
 
-// substituteTLS returns the first TLS entry of h that may substitute for a missing default certificate, or nil. serving
+// substituteForDefaultCert returns the first TLS entry of h that may substitute for a missing default certificate, or nil. serving
 // is the host that handles the requests.
-func (h *Host) substituteTLS(serving *Host) *TLSEntry {
+func (h *Host) substituteForDefaultCert(serving *Host) *TLSEntry {
 	for entry := h.TLS; entry != nil; entry = entry.Next {
 		if h.Name == "" || (serving.Name == "" && entry.AnyHost) {
 			return entry

@@ -102,7 +102,7 @@ func (p *Path) addAlternatives(unmerged string) error {
 	unescapedFully := unescapeRepeatedly(p.Escaped)
 
 	// A backend may unescape the path several times, keep its empty segments, or take an escaped slash for a separator.
-	candidates := lenientForms(unescapedFully)
+	candidates := lenientPathForms(unescapedFully)
 	for i := range candidates {
 		candidates[i] = escapeUnsafe(candidates[i], "")
 	}
@@ -112,7 +112,7 @@ func (p *Path) addAlternatives(unmerged string) error {
 	p.HasUnsafeEscapes = strings.ContainsFunc(unescapedOnce, isUnsafeChar)
 	if p.HasUnsafeEscapes {
 		for _, unescaped := range slices.Compact([]string{unescapedOnce, unescapedFully}) {
-			forms, err := unsafeCharForms(unescaped)
+			forms, err := unsafeCharPathForms(unescaped)
 			if err != nil {
 				return err
 			}

@@ -37,14 +37,14 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 	coversBasicAuth := b.Basic == nil ||
 		(a.Basic != nil && r.Source.Namespace == other.Source.Namespace && a.Basic.Secret == b.Basic.Secret)
 	coversExternalAuth := b.External == nil ||
-		(a.External != nil && externalAuthCovers(a.External, b.External) && r.SameAuthPool(other))
+		(a.External != nil && externalAuthAtLeastAsStrict(a.External, b.External) && r.SameAuthPool(other))
 	return !a.SatisfyAny && coversAllowlist && model.PrefixesCover(a.Deny, b.Deny) &&
 		coversBasicAuth && coversExternalAuth
 }
 
-// externalAuthCovers reports whether a is at least as strict as b. Both must send the same request to the
+// externalAuthAtLeastAsStrict reports whether a is at least as strict as b. Both must send the same request to the
 // authentication server, and a must not let clients set a header that b takes from that server's response.
-func externalAuthCovers(a, b *model.ExternalAuth) bool {
+func externalAuthAtLeastAsStrict(a, b *model.ExternalAuth) bool {
 	sameRequest := a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
 		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter)
 	if !sameRequest {

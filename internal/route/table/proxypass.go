@@ -33,8 +33,8 @@ func (r *Rule) proxyPassPools() []PoolUse {
 // activeProxyPass returns the proxy_pass of the last "if" whose condition was true, or else the proxy_pass of the
 // enclosing block. It returns nil if neither has one.
 func (r *snippetRunner) activeProxyPass(block *model.Snippet) *model.ProxyPass {
-	if r.activeIf != nil && r.activeIf.ProxyPass != nil {
-		return r.activeIf.ProxyPass
+	if r.lastTrueIf != nil && r.lastTrueIf.ProxyPass != nil {
+		return r.lastTrueIf.ProxyPass
 	}
 	return block.ProxyPass
 }
@@ -76,7 +76,7 @@ func (r *snippetRunner) proxyPassRule(
 	}
 
 	// The location forwards the request, so the parent's own response and rewrite do not apply.
-	rule := r.standaloneRule(parent, settings)
+	rule := r.snippetHandledRule(parent, settings)
 	r.applyProxyPass(rule, pass)
 	rule.Policy.StaticResponse = nil
 	rule.Policy.RewriteQuery = nil

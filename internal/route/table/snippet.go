@@ -70,7 +70,7 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 		_, err := r.runSteps(vars, server.Steps)
 		if err != nil || r.response != nil {
 			r.AnsweredBy = "server-snippet"
-			return r.standaloneRule(r.serverBlock, server.SnippetSettings), err
+			return r.snippetHandledRule(r.serverBlock, server.SnippetSettings), err
 		}
 		locations = server.Locations
 	}
@@ -81,8 +81,8 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 	}
 
 	for range maxLocationSearches + 1 {
-		r.searchAgain = false
-		r.activeIf = nil
+		r.needsLocationSearch = false
+		r.lastTrueIf = nil
 		r.AnsweredBy = ""
 		dest, err := r.searchLocation(vars, locations)
 		if err != nil {
@@ -100,11 +100,11 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 		case r.serverBlock != nil && r.isClientDenied(vars, server.AddressRules):
 			r.AnsweredBy = "server-snippet"
 			r.response = forbiddenResponse
-			return r.standaloneRule(r.serverBlock, server.SnippetSettings), nil
+			return r.snippetHandledRule(r.serverBlock, server.SnippetSettings), nil
 		}
 
 		// Search again only if a rewrite has asked for it and nothing has served the request.
-		if err != nil || result != nil || !r.searchAgain {
+		if err != nil || result != nil || !r.needsLocationSearch {
 			return result, err
 		}
 	}
@@ -124,16 +124,16 @@ func (r *snippetRunner) searchLocation(vars Variables, locations []model.Snippet
 		if err != nil {
 			return dest, err
 		}
-		if dest.mayBypass(other) {
+		if dest.mayBypassAccessControl(other) {
 			return dest, ErrAmbiguousPath
 		}
 	}
 	return dest, err
 }
 
-// mayBypass reports whether serving a request at d could bypass access control. other is the destination for an
+// mayBypassAccessControl reports whether serving a request at d could bypass access control. other is the destination for an
 // alternative form of the same path.
-func (d destination) mayBypass(other destination) bool {
+func (d destination) mayBypassAccessControl(other destination) bool {
 	switch {
 	case other.location != d.location: // location blocks cannot be compared, so assume the worst
 		return true
@@ -185,20 +185,20 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 	// search that a snippet's rewrite has asked for, and uses the capture groups of the current path.
 	hasAnnotationStep := len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil
 	if !stopped && hasAnnotationStep && rule.MatchesPath(r.Path.Normalized) {
-		r.searchAgain = false
+		r.needsLocationSearch = false
 		if err := r.captureRuleGroups(); err != nil {
 			return nil, err
 		}
 	}
 
 	answered := r.response != nil || (!stopped && rule.Policy.StaticResponse != nil)
-	if r.searchAgain && !answered {
+	if r.needsLocationSearch && !answered {
 		return nil, nil
 	}
 
 	// Build the rule for this request from the outcome of the steps.
 	result := r.deriveRule(rule, settings)
-	hasCORSOutsideIf := r.activeIf != nil && rule.Controller != nil && result.Policy.CORS != nil
+	hasCORSOutsideIf := r.lastTrueIf != nil && rule.Controller != nil && result.Policy.CORS != nil
 	if hasCORSOutsideIf && vars("request_method") != "OPTIONS" {
 		result.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if", and only the last one applies
 	}
@@ -221,10 +221,10 @@ func (r *snippetRunner) captureRuleGroups() error {
 		if err != nil || groups == nil { // without a match, the rule was only chosen because matching took too long
 			return errSnippetLimit
 		}
-		r.storeGroups(groups, r.rule.Backtracking.Names(), fromPath)
+		r.storeGroups(groups, r.rule.Backtracking.Names(), textIsPath)
 	case r.rule.Regexp != nil:
 		groups := r.rule.Regexp.FindStringSubmatch(r.Path.Normalized)
-		r.storeGroups(groups, r.rule.Regexp.SubexpNames(), fromPath)
+		r.storeGroups(groups, r.rule.Regexp.SubexpNames(), textIsPath)
 	}
 	return nil
 }
@@ -311,7 +311,7 @@ func (r *snippetRunner) runLocation(
 	rewritesBefore := r.rewriteCount
 	// Capture the groups of a regular expression location, for use in its steps.
 	if loc.Pattern != nil {
-		if _, err := r.matchAndCapture(loc.Pattern, r.Path.Normalized, fromPath); err != nil {
+		if _, err := r.matchAndCapture(loc.Pattern, r.Path.Normalized, textIsPath); err != nil {
 			return nil, err
 		}
 	}
@@ -336,7 +336,7 @@ func (r *snippetRunner) runLocation(
 		if _, err := r.runSteps(vars, loc.Steps); err != nil {
 			return nil, err
 		}
-		if r.searchAgain && r.response == nil {
+		if r.needsLocationSearch && r.response == nil {
 			return nil, nil
 		}
 	}
@@ -355,7 +355,7 @@ func (r *snippetRunner) runLocation(
 	}
 
 	r.response = cmp.Or(r.response, notFoundResponse) // nginx would look for a file, and ingress-nginx has none
-	return r.standaloneRule(parent, settings), nil
+	return r.snippetHandledRule(parent, settings), nil
 }
 
 // isClientDenied reports whether allow and deny directives reject the client's address.
@@ -374,9 +374,9 @@ var (
 	unavailableResponse = &model.StaticResponse{Status: 503}
 )
 
-// standaloneRule returns the rule for a request that a server block or a snippet's location handles itself. The result
+// snippetHandledRule returns the rule for a request that a server block or a snippet's location handles itself. The result
 // is derived from base, but has no BaseRule and no CORS settings.
-func (r *snippetRunner) standaloneRule(base *Rule, settings model.SnippetSettings) *Rule {
+func (r *snippetRunner) snippetHandledRule(base *Rule, settings model.SnippetSettings) *Rule {
 	rule := r.deriveRule(base, settings)
 	rule.Policy.CORS = nil
 	r.BaseRule = nil
@@ -386,8 +386,8 @@ func (r *snippetRunner) standaloneRule(base *Rule, settings model.SnippetSetting
 // deriveRule returns a copy of base that contains the outcome of the steps. As in nginx, the settings of the last "if"
 // whose condition was true apply.
 func (r *snippetRunner) deriveRule(base *Rule, settings model.SnippetSettings) *Rule {
-	if r.activeIf != nil {
-		settings = r.activeIf.Inherit(settings)
+	if r.lastTrueIf != nil {
+		settings = r.lastTrueIf.Inherit(settings)
 	}
 	r.BaseRule = base
 

@@ -94,12 +94,12 @@ type snippetRunner struct {
 	serverBlock *Rule // may be nil
 	clientPath  Path  // the path before any rewrite
 
-	expander         model.Expander
-	rewriteCount     int
-	searchAgain      bool                  // a rewrite requires a new location search
-	activeIf         *model.Snippet        // body of the last "if" whose condition was true
-	response         *model.StaticResponse // set once a snippet has answered the request
-	failClosedReason string
+	expander            model.Expander
+	rewriteCount        int
+	needsLocationSearch bool                  // a rewrite requires a new location search
+	lastTrueIf          *model.Snippet        // body of the last "if" whose condition was true
+	response            *model.StaticResponse // set once a snippet has answered the request
+	failClosedReason    string
 }
 
 // lookupVariable returns the value of a variable as snippets see it. Variables that depend on neither the snippets nor
@@ -152,7 +152,7 @@ func (r *snippetRunner) runSteps(vars Variables, steps []model.SnippetStep) (sto
 			stopped, err = r.runIf(vars, step.If)
 		default: // the break directive
 			stopped = true
-			r.searchAgain = false
+			r.needsLocationSearch = false
 		}
 
 		if stopped || err != nil {
@@ -213,12 +213,12 @@ func (r *snippetRunner) runIf(vars Variables, block *model.SnippetIf) (stopped b
 		return true, nil
 	}
 
-	r.activeIf = block.Then
+	r.lastTrueIf = block.Then
 	return r.runSteps(vars, block.Then.Steps)
 }
 
-// fromPath tells matchAndCapture and storeGroups that the matched text is the request path.
-const fromPath = true
+// textIsPath tells matchAndCapture and storeGroups that the matched text is the request path.
+const textIsPath = true
 
 // matchAndCapture reports whether text matches pattern, and replaces the stored capture groups.
 func (r *snippetRunner) matchAndCapture(pattern model.Regexp, text string, isPath bool) (bool, error) {
@@ -240,7 +240,7 @@ func (r *snippetRunner) storeGroups(groups, names []string, isPath bool) {
 
 // runRewrite runs a rewrite directive. If its pattern matches, it redirects the client or changes the path and query.
 func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite) (stopped bool, err error) {
-	matches, err := r.matchAndCapture(rewrite.Pattern, r.Path.Normalized, fromPath)
+	matches, err := r.matchAndCapture(rewrite.Pattern, r.Path.Normalized, textIsPath)
 	if !matches {
 		return false, err
 	}
@@ -261,7 +261,7 @@ func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite
 	r.setQuery(query)
 	r.Path, err = parseRewrittenPath(path)
 	r.Rewritten = true
-	r.searchAgain = !rewrite.Break
+	r.needsLocationSearch = !rewrite.Break
 	r.rewriteCount++
 	return rewrite.Last || rewrite.Break, err
 }

@@ -51,13 +51,13 @@ type Change struct {
 	newClasses      []rules.Class      // classes without a chain yet; each comes after its base class
 	service         *service           // the Service's new pools and addresses; nil if they do not change
 	removedPools    []nftables.PoolKey // pools that StepClean deletes
-	lastIDs
+	lastAllocatedIDs
 }
 
 // stepOperations lists the elements that one Step deletes and adds.
 type stepOperations struct {
-	del, add     []rules.Element
-	initialFills []initialFill // more elements to add, in compact form
+	del, add         []rules.Element
+	initialEndpoints []initialEndpoints // more elements to add, in compact form
 }
 
 // frontendUpdate points a frontend at a pool and class, or deletes it.
@@ -113,8 +113,8 @@ func Assign(previous *State, plan Plan) (Change, error) {
 		oldService = &service{}
 	}
 
-	a := assignment{previous: previous, plan: plan, oldService: oldService, pools: make([]assignedPool, len(plan.Pools))}
-	a.lastIDs = previous.lastIDs
+	a := assignment{oldState: previous, plan: plan, oldService: oldService, pools: make([]assignedPool, len(plan.Pools))}
+	a.lastAllocatedIDs = previous.lastAllocatedIDs
 	a.service = &service{name: plan.Name, pools: map[nftables.PoolKey]uint32{}}
 	maps.Copy(a.service.pools, oldService.pools)
 
@@ -141,7 +141,7 @@ func Assign(previous *State, plan Plan) (Change, error) {
 // assignment holds the working state of one call of Assign. It modifies only its own Change, never the previous State.
 type assignment struct {
 	Change
-	previous   *State
+	oldState   *State
 	plan       Plan
 	oldService *service       // the Service in the previous State; empty if it is new
 	pools      []assignedPool // parallel to plan.Pools
@@ -165,16 +165,16 @@ func (a *assignment) choosePoolIDs() error {
 	for frontend, pool := range a.plannedFrontends() {
 		pool.sourceRanges = append(pool.sourceRanges, frontend.SourceRanges...)
 
-		current, exists := a.previous.frontends[frontend.Key]
+		current, exists := a.oldState.frontends[frontend.Key]
 		if !exists {
 			continue
 		}
-		owner := a.previous.poolByID(current.Pool).owner
+		owner := a.oldState.poolByID(current.Pool).owner
 		if a.plan.conflictsWith(owner, frontend.Key) {
 			return &ConflictError{Key: frontend.Key, Owner: owner.name}
 		}
 		// After a restart no Service owns a pool. Adopt the pool that the frontend points to, if its label matches.
-		if owner == nil && pool.id == 0 && current.label == pool.label {
+		if owner == nil && pool.id == 0 && current.poolLabel == pool.label {
 			pool.id = current.Pool
 		}
 	}
@@ -186,7 +186,7 @@ func (a *assignment) choosePoolIDs() error {
 			continue
 		}
 		if pool.id == 0 {
-			pool.id = nextFreeID(&a.lastIDs.pool, a.previous.pools)
+			pool.id = nextFreeID(&a.lastAllocatedIDs.pool, a.oldState.pools)
 		}
 		a.service.pools[a.plan.Pools[i].Key] = pool.id
 	}
@@ -199,7 +199,7 @@ func (a *assignment) initPools() error {
 	for i := range a.pools {
 		planned := &a.plan.Pools[i]
 		key := planned.Key
-		if key.IPv6 != a.previous.is6 {
+		if key.IPv6 != a.oldState.is6 {
 			continue
 		}
 
@@ -224,7 +224,7 @@ func (a *assignment) plannedFrontends() iter.Seq2[*nftables.Frontend, *assignedP
 	return func(yield func(*nftables.Frontend, *assignedPool) bool) {
 		for i := range a.plan.Frontends {
 			f := &a.plan.Frontends[i]
-			if f.Addr.Is6() != a.previous.is6 {
+			if f.Addr.Is6() != a.oldState.is6 {
 				continue
 			}
 			if !yield(f, &a.pools[f.Pool]) {
@@ -259,7 +259,7 @@ func (a *assignment) syncPool(pool *assignedPool, want *nftables.Pool) {
 // addCounters adds a counter for each verdict that connections to the pool can get. A counter that is no longer needed
 // stays, and keeps its value.
 func (a *assignment) addCounters(pool *assignedPool, want *nftables.Pool) {
-	for i, exists := range a.previous.poolByID(pool.id).hasCounter {
+	for i, exists := range a.oldState.poolByID(pool.id).hasCounter {
 		if exists {
 			continue
 		}
@@ -281,7 +281,7 @@ func (a *assignment) syncSourceRanges(pool *assignedPool) {
 		return
 	}
 
-	have := a.previous.poolByID(pool.id).sourceRanges
+	have := a.oldState.poolByID(pool.id).sourceRanges
 	want := map[netip.Prefix]bool{}
 	for _, cidr := range pool.sourceRanges {
 		if !want[cidr] && !have[cidr] {
@@ -302,20 +302,20 @@ func (a *assignment) updateFrontends() {
 	for frontend, pool := range a.plannedFrontends() {
 		class := pool.class
 		class.HasSourceRanges = len(frontend.SourceRanges) > 0
-		a.updateFrontend(frontend.Key, Frontend{Pool: pool.id, Class: class, label: pool.label})
+		a.updateFrontend(frontend.Key, Frontend{Pool: pool.id, Class: class, poolLabel: pool.label})
 		a.setMasquerade(frontend.Key, frontend.Masquerade)
 	}
 }
 
 // updateFrontend records an update if the frontend differs from want, and requests any class chain that want needs.
 func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
-	if current, exists := a.previous.frontends[key]; !exists || current != want {
+	if current, exists := a.oldState.frontends[key]; !exists || current != want {
 		a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: key, frontend: want})
 	}
 
 	for _, class := range []rules.Class{want.Class.Base(), want.Class} {
 		isStatic := class == rules.RejectClass || class == rules.DropClass
-		if !isStatic && !a.previous.classes[class] {
+		if !isStatic && !a.oldState.classes[class] {
 			a.newClasses = append(a.newClasses, class)
 		}
 	}
@@ -324,7 +324,7 @@ func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
 // setMasquerade turns masquerading of a frontend on before the frontend changes, or off afterwards.
 func (a *assignment) setMasquerade(key nftables.Key, want bool) {
 	e := rules.Element{Set: rules.SetMasquerade, Key: key}
-	have := a.previous.masqueraded[key]
+	have := a.oldState.masqueraded[key]
 	switch {
 	case want && !have:
 		a.addElement(StepPrepare, e)
@@ -339,7 +339,7 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 	i, isPlanned := slices.BinarySearchFunc(a.plan.Pools, key, func(p nftables.Pool, k nftables.PoolKey) int {
 		return p.Key.Compare(k)
 	})
-	pool := a.previous.poolByID(poolID)
+	pool := a.oldState.poolByID(poolID)
 
 	awaitsReap := false
 	for _, frontendKey := range pool.frontends {
@@ -356,7 +356,7 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 		// class.
 		awaitsReap = true
 		if isPlanned {
-			frontend := a.previous.frontends[frontendKey]
+			frontend := a.oldState.frontends[frontendKey]
 			class := a.pools[i].class
 			class.HasSourceRanges = frontend.Class.HasSourceRanges
 			frontend.Class = class
@@ -390,8 +390,8 @@ func (a *assignment) collectAddrs() {
 	}
 	for set, addrs := range addrsBySet {
 		for _, addr := range addrs {
-			if addr.Is6() == a.previous.is6 {
-				a.service.addrs = append(a.service.addrs, sharedAddr{set: set, addr: addr})
+			if addr.Is6() == a.oldState.is6 {
+				a.service.addrs = append(a.service.addrs, addrElement{set: set, addr: addr})
 			}
 		}
 	}

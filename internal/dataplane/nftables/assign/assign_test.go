@@ -186,7 +186,7 @@ func TestIdsAreNeverGivenTwice(t *testing.T) {
 func TestIdsBeginAnewWithOneThatIsFree(t *testing.T) {
 	k := newKernelInWords()
 	k.assign(t, false, 1) // endpoint 1 of pool 1
-	k.state.lastIDs = lastIDs{endpoint: math.MaxUint32 - 1, pool: math.MaxUint32}
+	k.state.lastAllocatedIDs = lastAllocatedIDs{endpoint: math.MaxUint32 - 1, pool: math.MaxUint32}
 	want := `
 1: +ep(4294967295->10.0.0.2) +slot(1->4294967295) +ep(2->10.0.0.3) +slot(2->2)
 2: -svc +svc(random over 3)`
@@ -252,11 +252,11 @@ func TestPoolIsRepairedFromAnyState(t *testing.T) {
 func TestAStateThatHasShrunkKnowsTheSame(t *testing.T) {
 	shrunk, plain := newKernelInWords(), newKernelInWords()
 	for _, endpoints := range [][]int{{1, 2, 3}, {2, 3}, {4}, nil} {
-		shrunk.state.peakServices = 1000
+		shrunk.state.peakServiceCount = 1000
 		if diff := cmp.Diff(plain.assign(t, true, endpoints...), shrunk.assign(t, true, endpoints...)); diff != "" {
 			t.Error(diff)
 		}
-		if shrunk.state.peakServices > 1 {
+		if shrunk.state.peakServiceCount > 1 {
 			t.Error("it has not shrunk")
 		}
 	}

@@ -30,28 +30,28 @@ type Operations struct{ Del, Add iter.Seq[*rules.Element] }
 // Batch collects the Changes of several Services that are committed together. The new frontends of each Change are
 // written to the State immediately, so that the next Change is computed against them.
 type Batch struct {
-	state        *State
-	changes      []Change
-	oldFrontends map[nftables.Key]frontendUpdate // changed frontends as the kernel still has them
-	changedAddrs map[sharedAddr]bool             // addresses whose reference count may have changed
-	newClasses   []rules.Element                 // classes that the kernel does not have yet
-	size         int                             // approximate number of operations
+	state          *State
+	changes        []Change
+	oldFrontends   map[nftables.Key]frontendUpdate // changed frontends as the kernel still has them
+	changedAddrs   map[addrElement]bool            // addresses whose reference count may have changed
+	newClasses     []rules.Element                 // classes that the kernel does not have yet
+	operationCount int                             // approximate number of operations
 }
 
 // NewBatch returns an empty Batch that modifies s.
 func (s *State) NewBatch() *Batch {
-	return &Batch{state: s, oldFrontends: map[nftables.Key]frontendUpdate{}, changedAddrs: map[sharedAddr]bool{}}
+	return &Batch{state: s, oldFrontends: map[nftables.Key]frontendUpdate{}, changedAddrs: map[addrElement]bool{}}
 }
 
 // Add appends a change to the batch. The change must have been computed from the current State.
 func (b *Batch) Add(c Change) {
 	b.changes = append(b.changes, c)
 
-	b.size += len(c.frontendUpdates)
+	b.operationCount += len(c.frontendUpdates)
 	for i := range c.steps {
-		b.size += len(c.steps[i].del) + len(c.steps[i].add)
-		for _, fill := range c.steps[i].initialFills {
-			b.size += 2 * len(fill.endpointIDs) // an endpoint and its slot
+		b.operationCount += len(c.steps[i].del) + len(c.steps[i].add)
+		for _, fill := range c.steps[i].initialEndpoints {
+			b.operationCount += 2 * len(fill.endpointIDs) // an endpoint and its slot
 		}
 	}
 
@@ -72,7 +72,7 @@ func (b *Batch) Add(c Change) {
 	}
 
 	if c.service != nil {
-		b.state.lastIDs = c.lastIDs
+		b.state.lastAllocatedIDs = c.lastAllocatedIDs
 		b.updateService(c.service)
 	}
 }
@@ -103,7 +103,7 @@ func (b *Batch) updateService(next *service) {
 }
 
 // addAddrRefs changes the number of Services that use addr by delta.
-func (b *Batch) addAddrRefs(addr sharedAddr, delta int) {
+func (b *Batch) addAddrRefs(addr addrElement, delta int) {
 	usage := b.state.addrs[addr]
 	usage.refCount += delta
 	b.state.setAddrUsage(addr, usage)
@@ -111,26 +111,26 @@ func (b *Batch) addAddrRefs(addr sharedAddr, delta int) {
 }
 
 // Len returns the approximate number of operations.
-func (b *Batch) Len() int { return b.size }
+func (b *Batch) Len() int { return b.operationCount }
 
 // Operations returns the elements to delete and to add in one step, for all changes of the batch.
 func (b *Batch) Operations(step Step) Operations {
 	shared := b.sharedOperations(step)
 	del := [][]rules.Element{shared.del}
 	add := [][]rules.Element{shared.add}
-	var fills []initialFill
+	var fills []initialEndpoints
 	for i := range b.changes {
 		ops := &b.changes[i].steps[step]
 		del = append(del, ops.del)
 		add = append(add, ops.add)
-		fills = append(fills, ops.initialFills...)
+		fills = append(fills, ops.initialEndpoints...)
 	}
 
 	return Operations{Del: iterateElements(del, nil), Add: iterateElements(add, fills)}
 }
 
 // iterateElements yields the elements of fills, and then those of lists.
-func iterateElements(lists [][]rules.Element, fills []initialFill) iter.Seq[*rules.Element] {
+func iterateElements(lists [][]rules.Element, fills []initialEndpoints) iter.Seq[*rules.Element] {
 	return func(yield func(*rules.Element) bool) {
 		if len(fills) > 0 {
 			endpoint := rules.Element{Set: rules.SetEndpoint}

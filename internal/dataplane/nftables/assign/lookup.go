@@ -63,7 +63,7 @@ func (s *State) Services() iter.Seq[model.ServiceName] { return maps.Keys(s.serv
 
 // IsClusterIP reports whether addr is programmed as a ClusterIP, whose unused ports refuse connections.
 func (s *State) IsClusterIP(addr netip.Addr) bool {
-	return s.addrs[sharedAddr{set: rules.SetVIP, addr: addr}].inKernel
+	return s.addrs[addrElement{set: rules.SetVIP, addr: addr}].inKernel
 }
 
 // Len returns the number of elements in the set of frontends, masqueraded frontends, endpoints or classes. It returns 0

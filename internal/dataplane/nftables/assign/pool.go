@@ -16,7 +16,7 @@ import (
 // using their previous class. Surplus slots and removed endpoints are deleted in StepClean, when no frontend uses them
 // any more.
 func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
-	have := a.previous.poolByID(poolID).slots
+	have := a.oldState.poolByID(poolID).slots
 	if len(have) == 0 {
 		a.fillEmptyPool(poolID, want)
 		return
@@ -32,7 +32,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 	used := map[uint32]bool{}
 	var displaced []uint32 // kept endpoints whose slots are deleted
 	for i, id := range have {
-		addr, exists := a.previous.endpointAddr(id)
+		addr, exists := a.oldState.endpointAddr(id)
 		if !exists || !missing[addr] {
 			continue
 		}
@@ -57,7 +57,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 		if i < len(have) {
 			oldID = have[i]
 		}
-		_, oldExists := a.previous.endpoints[oldID]
+		_, oldExists := a.oldState.endpoints[oldID]
 
 		switch {
 		case len(added) > 0 && oldExists && !used[oldID]: // a new endpoint takes over the ID of a removed one
@@ -69,14 +69,14 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 			slots[i] = displaced[0]
 			displaced = displaced[1:]
 		default: // a new endpoint gets a new ID
-			slots[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
+			slots[i] = nextFreeID(&a.lastAllocatedIDs.endpoint, a.oldState.endpoints)
 			a.addElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: slots[i], Target: added[0]})
 			added = added[1:]
 		}
 		a.setSlot(poolID, i, oldID, slots[i])
 	}
 
-	a.deleteSurplus(poolID, len(slots), used)
+	a.deleteSurplusSlots(poolID, len(slots), used)
 }
 
 // setSlot reassigns a slot from one endpoint ID to another. from is 0 if the slot is new.
@@ -89,48 +89,48 @@ func (a *assignment) setSlot(poolID uint32, slot int, from, to uint32) {
 	}
 }
 
-// deleteSurplus shrinks a pool to size slots, and deletes its endpoints that are not in used.
-func (a *assignment) deleteSurplus(poolID uint32, size int, used map[uint32]bool) {
-	for i, ep := range a.previous.poolByID(poolID).slots {
+// deleteSurplusSlots shrinks a pool to size slots, and deletes its endpoints that are not in used.
+func (a *assignment) deleteSurplusSlots(poolID uint32, size int, used map[uint32]bool) {
+	for i, ep := range a.oldState.poolByID(poolID).slots {
 		if ep == 0 {
 			continue
 		}
 		if i >= size {
 			a.deleteElement(StepClean, rules.Element{Set: rules.SetSlot, Pool: poolID, Slot: uint32(i)})
 		}
-		if _, exists := a.previous.endpoints[ep]; exists && !used[ep] {
+		if _, exists := a.oldState.endpoints[ep]; exists && !used[ep] {
 			used[ep] = true // delete it only once, even if it is in several slots
 			a.deleteElement(StepClean, rules.Element{Set: rules.SetEndpoint, Endpoint: ep})
 		}
 	}
 }
 
-// initialFill is a compact list of the endpoints that an empty pool gets in StepPrepare, in slot order. It saves memory
+// initialEndpoints is a compact list of the endpoints that an empty pool gets in StepPrepare, in slot order. It saves memory
 // in the initial sync, when all pools are empty. Two rules.Elements per endpoint would be larger than the whole State.
-type initialFill struct {
-	pool        uint32
-	endpointIDs []uint32
-	targets     []netip.AddrPort
+type initialEndpoints struct {
+	poolID        uint32
+	endpointIDs   []uint32
+	endpointAddrs []netip.AddrPort
 }
 
 // fillEmptyPool gives each wanted endpoint a new ID and a slot in a pool that has no slots yet.
 func (a *assignment) fillEmptyPool(poolID uint32, want []netip.AddrPort) {
 	ids := make([]uint32, len(want))
 	for i := range ids {
-		ids[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
+		ids[i] = nextFreeID(&a.lastAllocatedIDs.endpoint, a.oldState.endpoints)
 	}
 
-	fill := initialFill{pool: poolID, endpointIDs: ids, targets: want}
-	a.steps[StepPrepare].initialFills = append(a.steps[StepPrepare].initialFills, fill)
+	fill := initialEndpoints{poolID: poolID, endpointIDs: ids, endpointAddrs: want}
+	a.steps[StepPrepare].initialEndpoints = append(a.steps[StepPrepare].initialEndpoints, fill)
 }
 
 // yieldElements yields an endpoint element and a slot element for each endpoint, reusing the two elements passed in. It
 // returns false if yield stopped the iteration.
-func (f initialFill) yieldElements(endpoint, slot *rules.Element, yield func(*rules.Element) bool) bool {
+func (f initialEndpoints) yieldElements(endpoint, slot *rules.Element, yield func(*rules.Element) bool) bool {
 	for i, id := range f.endpointIDs {
 		endpoint.Endpoint = id
-		endpoint.Target = f.targets[i]
-		slot.Pool = f.pool
+		endpoint.Target = f.endpointAddrs[i]
+		slot.Pool = f.poolID
 		slot.Slot = uint32(i)
 		slot.Endpoint = id
 		if !yield(endpoint) || !yield(slot) {

@@ -15,16 +15,16 @@ import (
 // through Apply, after the kernel has accepted the same change or after they were read from the kernel. Frontends are
 // the exception: a Batch updates them before it is committed.
 type State struct {
-	is6          bool
-	frontends    map[nftables.Key]Frontend
-	masqueraded  map[nftables.Key]bool
-	pools        map[uint32]*pool      // by pool ID
-	endpoints    map[uint32]packedAddr // by endpoint ID
-	addrs        map[sharedAddr]addrUsage
-	classes      map[rules.Class]bool
-	services     map[model.ServiceName]*service
-	peakServices model.PeakSize // highest number of Services since the maps were last shrunk
-	lastIDs
+	is6              bool
+	frontends        map[nftables.Key]Frontend
+	masqueraded      map[nftables.Key]bool
+	pools            map[uint32]*pool      // by pool ID
+	endpoints        map[uint32]packedAddr // by endpoint ID
+	addrs            map[addrElement]addrUsage
+	classes          map[rules.Class]bool
+	services         map[model.ServiceName]*service
+	peakServiceCount model.PeakSize // highest number of Services since the maps were last shrunk
+	lastAllocatedIDs
 }
 
 // packedAddr is the address and port of an endpoint. Unlike netip.AddrPort it contains no pointer, so the garbage
@@ -50,16 +50,16 @@ func (s *State) endpointAddr(id uint32) (addr netip.AddrPort, exists bool) {
 	return netip.AddrPort{}, false
 }
 
-// lastIDs holds the most recently allocated pool ID and endpoint ID. Allocation continues after the highest ID in the
+// lastAllocatedIDs holds the most recently allocated pool ID and endpoint ID. Allocation continues after the highest ID in the
 // kernel, and reuses an ID only after all others were used. Otherwise a session affinity entry or a packet in flight
 // could reach another Service through an old ID.
-type lastIDs struct{ pool, endpoint uint32 }
+type lastAllocatedIDs struct{ pool, endpoint uint32 }
 
 // Frontend is the pool and class that serve an address and port.
 type Frontend struct {
-	Pool  uint32
-	Class rules.Class
-	label string // the element's comment, which identifies the pool after a restart
+	Pool      uint32
+	Class     rules.Class
+	poolLabel string // the element's comment, which identifies the pool after a restart
 }
 
 // pool is a list of endpoints that several frontends share.
@@ -76,16 +76,16 @@ type pool struct {
 type service struct {
 	name  model.ServiceName
 	pools map[nftables.PoolKey]uint32
-	addrs []sharedAddr
+	addrs []addrElement
 }
 
-// sharedAddr is an element of one of the address sets, such as a ClusterIP. Several Services may need the same one.
-type sharedAddr struct {
+// addrElement is an element of one of the address sets, such as a ClusterIP. Several Services may need the same one.
+type addrElement struct {
 	set  rules.SetName
 	addr netip.Addr
 }
 
-// addrUsage records how many Services need a sharedAddr, and whether the kernel has it.
+// addrUsage records how many Services need a addrElement, and whether the kernel has it.
 type addrUsage struct {
 	refCount int
 	inKernel bool
@@ -99,12 +99,12 @@ func NewState(f *rules.Family, previous *State) *State {
 		masqueraded: map[nftables.Key]bool{},
 		pools:       map[uint32]*pool{},
 		endpoints:   map[uint32]packedAddr{},
-		addrs:       map[sharedAddr]addrUsage{},
+		addrs:       map[addrElement]addrUsage{},
 		classes:     map[rules.Class]bool{},
 		services:    map[model.ServiceName]*service{},
 	}
 	if previous != nil {
-		s.lastIDs = previous.lastIDs
+		s.lastAllocatedIDs = previous.lastAllocatedIDs
 	}
 	return s
 }
@@ -119,26 +119,26 @@ func (s *State) Delete(e rules.Element) { s.Apply(e, true) }
 func (s *State) Apply(e rules.Element, del bool) {
 	switch e.Set {
 	case rules.SetService:
-		s.setFrontend(e.Key, Frontend{Pool: e.Pool, Class: e.Class, label: e.Label}, del)
+		s.setFrontend(e.Key, Frontend{Pool: e.Pool, Class: e.Class, poolLabel: e.Label}, del)
 	case rules.SetMasquerade:
 		setOrDelete(s.masqueraded, e.Key, true, del)
 	case rules.SetEndpoint:
 		target := packedAddr{addr: e.Target.Addr().As16(), port: e.Target.Port()}
 		setOrDelete(s.endpoints, e.Endpoint, target, del)
-		s.lastIDs.endpoint = max(s.lastIDs.endpoint, e.Endpoint)
+		s.lastAllocatedIDs.endpoint = max(s.lastAllocatedIDs.endpoint, e.Endpoint)
 	case rules.SetClass:
 		setOrDelete(s.classes, e.Class, true, del)
 	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
 		s.editPool(e.Pool, func(p *pool) { p.applyElement(e, del) })
 	default: // one of the sets of plain addresses
-		addr := sharedAddr{set: e.Set, addr: e.Key.Addr}
+		addr := addrElement{set: e.Set, addr: e.Key.Addr}
 		s.setAddrUsage(addr, addrUsage{refCount: s.addrs[addr].refCount, inKernel: !del})
 	}
 }
 
 // shrinkMaps releases the memory of the maps once the number of Services has fallen far below its peak.
 func (s *State) shrinkMaps() {
-	if !s.peakServices.ShouldShrink(len(s.services)) {
+	if !s.peakServiceCount.ShouldShrink(len(s.services)) {
 		return
 	}
 
@@ -159,7 +159,7 @@ func setOrDelete[K comparable, V any](m map[K]V, k K, v V, del bool) {
 }
 
 // setAddrUsage stores the usage of an address. It forgets an address that is neither needed nor in the kernel.
-func (s *State) setAddrUsage(addr sharedAddr, usage addrUsage) {
+func (s *State) setAddrUsage(addr addrElement, usage addrUsage) {
 	unused := usage == addrUsage{}
 	setOrDelete(s.addrs, addr, usage, unused)
 }
@@ -188,7 +188,7 @@ func (s *State) editPool(id uint32, edit func(*pool)) {
 	if p == nil {
 		p = &pool{}
 		s.pools[id] = p
-		s.lastIDs.pool = max(s.lastIDs.pool, id)
+		s.lastAllocatedIDs.pool = max(s.lastAllocatedIDs.pool, id)
 	}
 
 	edit(p)
@@ -253,7 +253,7 @@ func (s *State) HasStaticElements() bool {
 
 // ReserveEndpointID keeps an ID from being allocated, because session affinity entries may still refer to it.
 func (s *State) ReserveEndpointID(endpoint uint32) {
-	s.lastIDs.endpoint = max(s.lastIDs.endpoint, endpoint)
+	s.lastAllocatedIDs.endpoint = max(s.lastAllocatedIDs.endpoint, endpoint)
 }
 
 // ForEachElement calls yield for each element of one set, in any order.
@@ -311,9 +311,9 @@ func (p *pool) forEachElement(id uint32, set rules.SetName, yield func(rules.Ele
 }
 
 func (f Frontend) toElement(k nftables.Key) rules.Element {
-	return rules.Element{Set: rules.SetService, Key: k, Pool: f.Pool, Class: f.Class, Label: f.label}
+	return rules.Element{Set: rules.SetService, Key: k, Pool: f.Pool, Class: f.Class, Label: f.poolLabel}
 }
 
-func (a sharedAddr) toElement() rules.Element {
+func (a addrElement) toElement() rules.Element {
 	return rules.Element{Set: a.set, Key: nftables.Key{Addr: a.addr}}
 }

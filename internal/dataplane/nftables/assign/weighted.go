@@ -15,7 +15,7 @@ import (
 // a single ID. A slot is reassigned only if its endpoint has too many.
 func (a *assignment) syncWeightedSlots(poolID uint32, want *nftables.Pool) {
 	have := make([]uint32, want.Class.Slots)
-	copy(have, a.previous.poolByID(poolID).slots)
+	copy(have, a.oldState.poolByID(poolID).slots)
 
 	endpointIDs := a.assignEndpointIDs(poolID, want)
 	used := map[uint32]bool{}
@@ -43,7 +43,7 @@ func (a *assignment) syncWeightedSlots(poolID uint32, want *nftables.Pool) {
 		freeSlots = freeSlots[missingSlots[id]:]
 	}
 
-	a.deleteSurplus(poolID, len(have), used)
+	a.deleteSurplusSlots(poolID, len(have), used)
 }
 
 // assignEndpointIDs returns the ID of each endpoint of a weighted pool, and adds the elements of new endpoints.
@@ -52,8 +52,8 @@ func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uin
 	slotCounts := map[uint32]int{} // by endpoint ID
 	var removed []uint32
 	// Endpoints that are still wanted keep their IDs. Each ID is examined once, at its first slot.
-	for _, id := range a.previous.poolByID(poolID).slots {
-		addr, exists := a.previous.endpointAddr(id)
+	for _, id := range a.oldState.poolByID(poolID).slots {
+		addr, exists := a.oldState.endpointAddr(id)
 		slotCounts[id]++
 		if !exists || slotCounts[id] > 1 {
 			continue
@@ -84,7 +84,7 @@ func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uin
 			ids[i] = removed[rank]
 			a.deleteElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i]})
 		} else {
-			ids[i] = nextFreeID(&a.lastIDs.endpoint, a.previous.endpoints)
+			ids[i] = nextFreeID(&a.lastAllocatedIDs.endpoint, a.oldState.endpoints)
 		}
 		a.addElement(StepPrepare, rules.Element{Set: rules.SetEndpoint, Endpoint: ids[i], Target: want.Endpoints[i]})
 	}

@@ -20,12 +20,12 @@ const DefaultMaxAffinityClients = 1 << 18
 // affinityCheckInterval is how often Run checks how full the session affinity maps are.
 const affinityCheckInterval = 5 * time.Second
 
-// usageLevel says how full a session affinity map is.
-type usageLevel int
+// affinityUsageLevel says how full a session affinity map is.
+type affinityUsageLevel int
 
 const (
-	usageNormal     usageLevel = iota
-	usageAlmostFull            // at least 90%
+	usageNormal     affinityUsageLevel = iota
+	usageAlmostFull                    // at least 90%
 	usageFull
 )
 
@@ -33,10 +33,10 @@ const (
 // entries, not the Applier's transactions.
 type affinityUsage struct {
 	mu          sync.Mutex
-	warning     string     // empty while the map has room
-	warnedLevel usageLevel // highest level that was logged since the map last had room
+	warning     string             // empty while the map has room
+	warnedLevel affinityUsageLevel // highest level that was logged since the map last had room
 
-	overflows           uint64 // connections whose client did not fit into the map, at the last check
+	lastOverflowCount   uint64 // connections whose client did not fit into the map, at the last check
 	hasOverflowBaseline bool   // overflows has been read at least once
 }
 
@@ -45,7 +45,7 @@ type affinityUsage struct {
 func (a *Applier) checkAffinityUsage(conn Kernel) {
 	log := a.cfg.Log.With("namespace", a.cfg.Netns.String())
 	for _, t := range a.tables {
-		warning, err := t.affinity.checkCapacity(tableReader{Table: t.Table, kernel: conn})
+		warning, err := t.affinityUsage.checkCapacity(tableReader{Table: t.Table, kernel: conn})
 		if err != nil {
 			log.Warn("cannot count the clients that session affinity remembers", "error", err)
 		} else if warning != "" {
@@ -70,8 +70,8 @@ func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error)
 			return "", err
 		}
 		overflows := rules.CountAffinityOverflows(listed)
-		isFull = u.hasOverflowBaseline && overflows > u.overflows
-		u.overflows = overflows
+		isFull = u.hasOverflowBaseline && overflows > u.lastOverflowCount
+		u.lastOverflowCount = overflows
 		u.hasOverflowBaseline = true
 	}
 
@@ -107,11 +107,11 @@ func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error)
 func (a *Applier) AffinityWarning() string {
 	var warnings []string
 	for _, t := range a.tables {
-		t.affinity.mu.Lock()
-		if t.affinity.warning != "" {
-			warnings = append(warnings, t.affinity.warning)
+		t.affinityUsage.mu.Lock()
+		if t.affinityUsage.warning != "" {
+			warnings = append(warnings, t.affinityUsage.warning)
 		}
-		t.affinity.mu.Unlock()
+		t.affinityUsage.mu.Unlock()
 	}
 	return strings.Join(warnings, "; ")
 }

@@ -68,7 +68,7 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCou
 	for _, t := range a.tables {
 		var tableCounts []PoolCounts
 		switch {
-		case t.outdated: // the table is that of another version, so its counters are skipped
+		case t.isOutdated: // the table is that of another version, so its counters are skipped
 		case only == model.ServiceName{}:
 			tableCounts, err = t.readAllCounts()
 		default:
@@ -107,7 +107,7 @@ func (t *table) readAllCounts() ([]PoolCounts, error) {
 			pools = append(pools, PoolCounts{Service: name, PoolKey: key, ConnectionCounts: countsByPool[id]})
 		}
 	}
-	return pools, ignoreMissing(err)
+	return pools, ignoreENOENT(err)
 }
 
 // readServiceCounts reads the counters of one Service's pools and of their endpoints.

@@ -45,7 +45,7 @@ func (a *Applier) DetectDrift(ctx context.Context) (differs bool, err error) {
 		return false, err
 	}
 
-	a.metrics.repairs.Inc()
+	a.metrics.driftRepairs.Inc()
 	const maxLogged = 10
 	for _, diff := range diffs[:min(maxLogged, len(diffs))] {
 		a.cfg.Log.Warn("nftables are not as they were programmed and are repaired", "namespace", a.cfg.Netns.String(),
@@ -76,7 +76,7 @@ func (t *table) formatDifference(kind, what string) string {
 
 // diffTable compares the table's rules and sets in the kernel with the programmed state.
 func (t *table) diffTable() ([]string, error) {
-	if t.outdated {
+	if t.isOutdated {
 		return []string{t.formatDifference("changed", "rules of another version, until the first complete snapshot")}, nil
 	}
 
@@ -141,7 +141,7 @@ func (t *table) compareNodeSet(set rules.SetName) (same, hasCatchAll bool, err e
 
 	slices.Sort(have)
 	slices.Sort(want)
-	return slices.Equal(have, want), hasCatchAll, ignoreMissing(err)
+	return slices.Equal(have, want), hasCatchAll, ignoreENOENT(err)
 }
 
 // diffSet compares one of the rules.ServiceSets in the kernel with the programmed state. It first compares sums of

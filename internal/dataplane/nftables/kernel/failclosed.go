@@ -35,7 +35,7 @@ func (e *SourceRangeError) Unwrap() error { return e.Cause }
 // clients outside a Service's new source ranges, it makes the affected frontends drop all new connections. It then
 // replaces the Service's entry in failed with a SourceRangeError.
 func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErrors) {
-	a.failedClosed = serviceSet{}
+	a.failedClosedServices = serviceSet{}
 	for name, cause := range failed {
 		var result *SourceRangeError
 		for _, t := range a.tables {
@@ -44,7 +44,7 @@ func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErro
 				continue
 			}
 
-			t.pending.Add(change)
+			t.pendingChanges.Add(change)
 			err := t.commitPending(nfnl.NewBatch())
 			if err != nil {
 				a.needsResync = true
@@ -57,7 +57,7 @@ func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErro
 		}
 
 		if result != nil {
-			a.failedClosed[name] = result.FailClosedErr == nil
+			a.failedClosedServices[name] = result.FailClosedErr == nil
 			failed[name] = result
 		}
 	}

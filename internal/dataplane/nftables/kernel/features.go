@@ -55,10 +55,10 @@ func (a *Applier) refreshLocalAddrs() error {
 			return err
 		}
 
-		if a.node == nil {
+		if a.nodePlan == nil {
 			continue
 		}
-		if err := t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs); err != nil {
+		if err := t.writeNodeSets(*a.nodePlan, a.cfg.ServiceCIDRs); err != nil {
 			return err
 		}
 	}

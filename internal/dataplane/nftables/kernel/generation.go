@@ -49,7 +49,7 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 	}
 	if err != nil {
 		// A rejected batch has changed nothing. After any other error, the state of the kernel is unknown.
-		if !isRejection(err) {
+		if !isKernelRejection(err) {
 			t.inSync = false
 		}
 		return err
@@ -59,8 +59,8 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 	return nil
 }
 
-// isRejection reports whether err is the kernel's rejection of a request. A rejected transaction has changed nothing.
-func isRejection(err error) bool {
+// isKernelRejection reports whether err is the kernel's rejection of a request. A rejected transaction has changed nothing.
+func isKernelRejection(err error) bool {
 	var rejection *nfnl.Error
 	return errors.As(err, &rejection)
 }

@@ -88,28 +88,28 @@ type Config struct {
 // Applier keeps the tables of one node in sync with the newest snapshot. Its methods are safe for concurrent use; they
 // run one after another.
 type Applier struct {
-	cfg      Config
-	ownsConn bool // the Applier opened the socket itself, in cfg.Netns
-	kernel   *generationTracker
-	flows    *conntrack.Cleaner
-	metrics  metrics
+	cfg         Config
+	ownsConn    bool // the Applier opened the socket itself, in cfg.Netns
+	kernel      *generationTracker
+	flowCleaner *conntrack.Cleaner
+	metrics     metrics
 
-	mu            sync.Mutex
-	tables        []*table
-	pendingLimits *conntrack.Limits  // for the next Program to set; nil if there are none
-	node          *nftables.NodePlan // the node plan in the kernel; nil if it is unknown
-	lastSnapshot  *model.Snapshot    // passed to the last Program; nil if all Services must be planned again
+	mu                     sync.Mutex
+	tables                 []*table
+	pendingConntrackLimits *conntrack.Limits  // for the next Program to set; nil if there are none
+	nodePlan               *nftables.NodePlan // the node plan in the kernel; nil if it is unknown
+	lastSnapshot           *model.Snapshot    // passed to the last Program; nil if all Services must be planned again
 
-	excluded     serviceSet // Services that the node itself serves
-	dirty        serviceSet // Services that the next Program must plan, even if they did not change
-	awaitingReap serviceSet // Services with elements that Reap must delete
-	failedClosed serviceSet // failed Services that drop new connections to enforce their source ranges
+	excludedServices     serviceSet // Services that the node itself serves
+	dirtyServices        serviceSet // Services that the next Program must plan, even if they did not change
+	awaitingReap         serviceSet // Services with elements that Reap must delete
+	failedClosedServices serviceSet // failed Services that drop new connections to enforce their source ranges
 
-	// resyncedFor holds the version of each rejected Service that has already triggered a resync. If the kernel rejects
+	// resyncedServiceVersions holds the version of each rejected Service that has already triggered a resync. If the kernel rejects
 	// the same version again, another resync would not help.
-	resyncedFor map[model.ServiceName]*model.Service
-	needsSweep  bool // there may be elements that belong to no Service
-	needsResync bool // the recorded state may be wrong, so the kernel must be read first
+	resyncedServiceVersions map[model.ServiceName]*model.Service
+	mayHaveOrphans          bool // there may be elements that belong to no Service
+	needsResync             bool // the recorded state may be wrong, so the kernel must be read first
 }
 
 // Open connects to the node's nf_tables and reads the tables that a previous process left there. It adopts a table that
@@ -138,19 +138,19 @@ func Open(cfg Config) (*Applier, error) {
 	}
 
 	a := &Applier{
-		cfg:          cfg,
-		ownsConn:     ownsConn,
-		kernel:       &generationTracker{Kernel: cfg.Kernel},
-		flows:        conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log),
-		metrics:      newMetrics(),
-		excluded:     serviceSet{},
-		dirty:        serviceSet{},
-		awaitingReap: serviceSet{},
-		resyncedFor:  map[model.ServiceName]*model.Service{},
+		cfg:                     cfg,
+		ownsConn:                ownsConn,
+		kernel:                  &generationTracker{Kernel: cfg.Kernel},
+		flowCleaner:             conntrack.New(cfg.Conntrack, cfg.Netns, cfg.Log),
+		metrics:                 newMetrics(),
+		excludedServices:        serviceSet{},
+		dirtyServices:           serviceSet{},
+		awaitingReap:            serviceSet{},
+		resyncedServiceVersions: map[model.ServiceName]*model.Service{},
 	}
 	if ownsConn {
 		// By default, set only the timeouts. A MaxPerCore of 0 leaves the size of the conntrack table unchanged.
-		a.pendingLimits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
+		a.pendingConntrackLimits = cmp.Or(cfg.ConntrackLimits, &conntrack.Limits{MaxPerCore: new(0)})
 	}
 	a.initTables()
 
@@ -166,7 +166,7 @@ func Open(cfg Config) (*Applier, error) {
 
 // initTables sets up a.tables, with one empty table for each enabled IP family.
 func (a *Applier) initTables() {
-	liberal := a.cfg.ConntrackLimits != nil && a.flows.IsLiberal(*a.cfg.ConntrackLimits)
+	liberal := a.cfg.ConntrackLimits != nil && a.flowCleaner.IsLiberal(*a.cfg.ConntrackLimits)
 	for _, family := range []*rules.Family{rules.IPv4, rules.IPv6} {
 		if family.Is6 && a.cfg.IPv4Only {
 			continue
@@ -183,8 +183,8 @@ func (a *Applier) initTables() {
 			spec = spec.AdaptToKernel(conn)
 		}
 
-		onInstalled := func() { a.flows.MarkTableInstalled(family.ID, a.lookupMasqueradedEndpoints) }
-		a.tables = append(a.tables, newTable(a.kernel, spec, a.flows.MarkFrontendRemoved, onInstalled))
+		onInstalled := func() { a.flowCleaner.MarkTableInstalled(family.ID, a.lookupMasqueradedEndpoints) }
+		a.tables = append(a.tables, newTable(a.kernel, spec, a.flowCleaner.MarkFrontendRemoved, onInstalled))
 	}
 }
 
@@ -218,11 +218,11 @@ func (a *Applier) SetExcluded(names ...model.ServiceName) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	maps.Copy(a.dirty, a.excluded)
-	a.excluded = serviceSet{}
+	maps.Copy(a.dirtyServices, a.excludedServices)
+	a.excludedServices = serviceSet{}
 	for _, name := range names {
-		a.excluded[name] = true
-		a.dirty[name] = true
+		a.excludedServices[name] = true
+		a.dirtyServices[name] = true
 	}
 }
 
@@ -246,7 +246,7 @@ func (a *Applier) Run(ctx context.Context) error {
 
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { a.flows.Run(ctx, conntrackConn) })
+	wg.Go(func() { a.flowCleaner.Run(ctx, conntrackConn) })
 	wg.Go(func() { a.watchLocalAddrs(ctx) })
 
 	ticker := time.NewTicker(affinityCheckInterval)
@@ -263,7 +263,7 @@ func (a *Applier) Run(ctx context.Context) error {
 
 // Close closes the socket. The tables stay in the kernel and keep working.
 func (a *Applier) Close() error {
-	a.flows.FlushUntranslated()
+	a.flowCleaner.FlushUntranslated()
 
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -30,12 +30,12 @@ func (r tableReader) forEachElement(
 			yieldForeign(raw)
 		}
 	})
-	return ignoreMissing(err)
+	return ignoreENOENT(err)
 }
 
-// ignoreMissing returns nil if err is ENOENT, so that a missing set counts as empty. The set will be created together
+// ignoreENOENT returns nil if err is ENOENT, so that a missing set counts as empty. The set will be created together
 // with the rules.
-func ignoreMissing(err error) error {
+func ignoreENOENT(err error) error {
 	if errors.Is(err, unix.ENOENT) {
 		return nil
 	}
@@ -45,7 +45,7 @@ func ignoreMissing(err error) error {
 // listRules lists the rules of all chains.
 func (r tableReader) listRules() ([]nfnl.Rule, error) {
 	listed, err := r.kernel.Rules(r.ID, r.Name, "")
-	return listed, ignoreMissing(err)
+	return listed, ignoreENOENT(err)
 }
 
 // getRawElement fetches the element with e's key from the kernel, without decoding it.

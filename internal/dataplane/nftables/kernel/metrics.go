@@ -27,7 +27,7 @@ type metrics struct {
 	endpointChanges     prometheus.Counter
 	syncFailures        *prometheus.CounterVec
 	cleanupFailures     prometheus.Counter
-	repairs             prometheus.Counter
+	driftRepairs        prometheus.Counter
 }
 
 const familyLabel = "ip_family"
@@ -90,14 +90,14 @@ func newMetrics() metrics {
 		}, labels),
 		cleanupFailures: counter("kubeproxy_sync_proxy_rules_nftables_cleanup_failures_total",
 			"Failures to delete what is no longer needed."),
-		repairs: counter("minato_nftables_repairs_total",
+		driftRepairs: counter("minato_nftables_repairs_total",
 			"How often the tables were repaired after another process had changed them."),
 	}
 }
 
 // recordServiceChange counts a change of a Service and of its EndpointSlices. It returns the trigger time of each
 // changed slice, for the programming latency metric. Times from before this process started are left out.
-func (m *metrics) recordServiceChange(change model.ServiceChange) (triggers []changeTrigger) {
+func (m *metrics) recordServiceChange(change model.ServiceChange) (triggers []endpointChangeTrigger) {
 	m.serviceChanges.Inc()
 	if change.New == nil {
 		return nil
@@ -117,30 +117,30 @@ func (m *metrics) recordServiceChange(change model.ServiceChange) (triggers []ch
 		}
 		m.endpointChanges.Inc()
 		if slice.TriggeredAt.After(m.startedAt) {
-			triggers = append(triggers, changeTrigger{triggeredAt: slice.TriggeredAt, ipv6: slice.IPv6})
+			triggers = append(triggers, endpointChangeTrigger{triggeredAt: slice.TriggeredAt, ipv6: slice.IPv6})
 		}
 	}
 	return triggers
 }
 
-// changeTrigger is the time of the event that caused an EndpointSlice to change. The network programming latency is
+// endpointChangeTrigger is the time of the event that caused an EndpointSlice to change. The network programming latency is
 // measured from it.
-type changeTrigger struct {
+type endpointChangeTrigger struct {
 	triggeredAt time.Time
 	ipv6        bool
 }
 
-// programStats collects the facts about one call of Program that the metrics need.
-type programStats struct {
+// syncStats collects the facts about one call of Program that the metrics need.
+type syncStats struct {
 	startedAt  time.Time
 	hadChanges bool // at least one Service was planned
 	isFullSync bool // all Services were planned
 	failed     bool // the call failed, or at least one Service did
-	triggers   []changeTrigger
+	triggers   []endpointChangeTrigger
 }
 
-// recordProgram updates the sync metrics after a call of Program.
-func (m *metrics) recordProgram(stats programStats, tables []*table) {
+// recordSync updates the sync metrics after a call of Program.
+func (m *metrics) recordSync(stats syncStats, tables []*table) {
 	now := time.Now()
 	duration := now.Sub(stats.startedAt).Seconds()
 	fullOrPartial := m.partialSyncDuration
@@ -169,7 +169,7 @@ func (m *metrics) recordProgram(stats programStats, tables []*table) {
 
 // Describe implements prometheus.Collector.
 func (a *Applier) Describe(out chan<- *prometheus.Desc) {
-	a.flows.Describe(out)
+	a.flowCleaner.Describe(out)
 	a.metrics.Describe(out)
 
 	descs := []*prometheus.Desc{
@@ -184,13 +184,13 @@ func (a *Applier) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector. It exports the counters of the rules and of the Services. Endpoint counters
 // would add a time series for every endpoint that ever existed, so only ReadConnectionCounts returns them.
 func (a *Applier) Collect(out chan<- prometheus.Metric) {
-	a.flows.Collect(out)
+	a.flowCleaner.Collect(out)
 	a.metrics.Collect(out)
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	out <- prometheus.MustNewConstMetric(pendingChangesDesc, prometheus.GaugeValue, float64(len(a.dirty)))
+	out <- prometheus.MustNewConstMetric(pendingChangesDesc, prometheus.GaugeValue, float64(len(a.dirtyServices)))
 	for _, t := range a.tables {
 		t.collectMetrics(out)
 	}
@@ -251,7 +251,7 @@ func (t *table) hasLocalPolicy(k nftables.Key) bool {
 
 // collectServiceMetrics reports the connection counts of each Service, summed over its ports.
 func (t *table) collectServiceMetrics(out chan<- prometheus.Metric) {
-	if t.outdated {
+	if t.isOutdated {
 		return
 	}
 

@@ -19,8 +19,8 @@ import (
 // Services again.
 func (a *Applier) resyncTables() error {
 	a.needsResync = true
-	a.needsSweep = true
-	a.node = nil
+	a.mayHaveOrphans = true
+	a.nodePlan = nil
 	a.lastSnapshot = nil
 
 	err := a.kernel.runComparison(func() error {
@@ -62,7 +62,7 @@ func (t *table) reloadFromKernel() error {
 	i := slices.IndexFunc(tables, func(listed nfnl.Table) bool { return listed.Name == t.Name })
 	exists := i >= 0
 	// The table's comment identifies the version of its rules.
-	t.outdated = exists && tables[i].Comment != t.VersionHash()
+	t.isOutdated = exists && tables[i].Comment != t.VersionHash()
 
 	previous := t.state
 	t.resetState()
@@ -71,7 +71,7 @@ func (t *table) reloadFromKernel() error {
 		t.onFrontendRemoved(key)
 	}
 
-	if t.outdated {
+	if t.isOutdated {
 		// The frontends of the old version will be replaced, so their flows may become stale too.
 		markRemoved := func(e rules.Element) { t.onFrontendRemoved(e.Key) }
 		return t.forEachElement(rules.SetService, func() {}, markRemoved, func(nfnl.Element) {})
@@ -82,21 +82,21 @@ func (t *table) reloadFromKernel() error {
 			return err
 		}
 	}
-	if err := t.loadAwaitingServices(); err != nil {
+	if err := t.detectUnfinishedInitialSync(); err != nil {
 		return err
 	}
 	return t.repairRules()
 }
 
-// loadAwaitingServices sets t.awaitingServices if the table in the kernel has no Service CIDRs, and clears it
+// detectUnfinishedInitialSync sets t.awaitingServices if the table in the kernel has no Service CIDRs, and clears it
 // otherwise.
-func (t *table) loadAwaitingServices() error {
-	t.awaitingServices = true
-	restart := func() { t.awaitingServices = true }
+func (t *table) detectUnfinishedInitialSync() error {
+	t.awaitsInitialSync = true
+	restart := func() { t.awaitsInitialSync = true }
 	err := t.kernel.Elements(t.ID, t.Name, rules.SetServiceCIDRs, restart, func(nfnl.Element) {
-		t.awaitingServices = false
+		t.awaitsInitialSync = false
 	})
-	return ignoreMissing(err)
+	return ignoreENOENT(err)
 }
 
 // loadElements adds the kernel's elements to the recorded state. It deletes elements that minato cannot have written
@@ -145,7 +145,7 @@ func (t *table) reserveAffinityIDs() error {
 	if errors.Is(err, nfnl.ErrDumpInterrupted) {
 		return nil
 	}
-	return ignoreMissing(err)
+	return ignoreENOENT(err)
 }
 
 // repairRules restores the static chains and rules if they differ from the expected ones. A wrong class chain is only

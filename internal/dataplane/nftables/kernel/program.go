@@ -43,14 +43,14 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	}
 
 	// The conntrack limits are set only once, by the first call.
-	if a.pendingLimits != nil {
-		a.flows.SetLimits(*a.pendingLimits)
-		a.pendingLimits = nil
+	if a.pendingConntrackLimits != nil {
+		a.flowCleaner.SetLimits(*a.pendingConntrackLimits)
+		a.pendingConntrackLimits = nil
 	}
-	a.flows.MarkChangedServices(next)
+	a.flowCleaner.MarkChangedServices(next)
 
 	// If the first attempt casts doubt on the recorded state, read the kernel and try once more.
-	stats := programStats{startedAt: time.Now()}
+	stats := syncStats{startedAt: time.Now()}
 	for range 2 {
 		if a.needsResync {
 			if err := a.resyncTables(); err != nil {
@@ -67,20 +67,20 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	}
 
 	stats.failed = err != nil || len(failed) > 0
-	a.metrics.recordProgram(stats, a.tables)
+	a.metrics.recordSync(stats, a.tables)
 	return failed, err
 }
 
 // programServices is one attempt of Program. It plans and commits the Services that have changed or are dirty.
 func (a *Applier) programServices(
-	ctx context.Context, next *model.Snapshot, stats *programStats,
+	ctx context.Context, next *model.Snapshot, stats *syncStats,
 ) (serviceErrors, error) {
 	// Mark the changed Services as dirty. Without a previous snapshot, that is all of them.
 	if a.lastSnapshot == nil {
 		stats.isFullSync = true
 	}
 	for _, change := range model.Diff(a.lastSnapshot, next).Services {
-		a.dirty[change.Name] = true
+		a.dirtyServices[change.Name] = true
 		if !stats.isFullSync {
 			triggers := a.metrics.recordServiceChange(change)
 			stats.triggers = append(stats.triggers, triggers...)
@@ -94,39 +94,39 @@ func (a *Applier) programServices(
 	}
 
 	// Deleted Services are left to Reap.
-	for name := range a.dirty {
+	for name := range a.dirtyServices {
 		if next.Service(name) == nil {
-			delete(a.dirty, name)
+			delete(a.dirtyServices, name)
 			a.awaitingReap[name] = true
 		}
 	}
-	if len(a.dirty) > 0 {
+	if len(a.dirtyServices) > 0 {
 		stats.hadChanges = true
 	}
 
 	// Program the dirty Services. Those that fail stay dirty, so that the next call retries them.
-	round, err := a.runRound(ctx, next, a.dirty, keepRemoved)
-	maps.Copy(a.awaitingReap, round.needsReap)
+	round, err := a.runRound(ctx, next, a.dirtyServices, keepRemoved)
+	maps.Copy(a.awaitingReap, round.awaitingReap)
 	if err != nil {
-		return round.failed, err
+		return round.failedServices, err
 	}
-	a.dirty = round.failedNames()
+	a.dirtyServices = round.failedNames()
 
 	if next.Complete {
 		err = a.enableServiceCIDRs()
 	}
-	return round.failed, err
+	return round.failedServices, err
 }
 
 // enableServiceCIDRs writes the Service CIDRs to each new table, now that it has all Services.
 func (a *Applier) enableServiceCIDRs() error {
 	for _, t := range a.tables {
-		if !t.awaitingServices {
+		if !t.awaitsInitialSync {
 			continue
 		}
 
-		t.awaitingServices = false
-		if err := t.writeNodeSets(*a.node, a.cfg.ServiceCIDRs); err != nil {
+		t.awaitsInitialSync = false
+		if err := t.writeNodeSets(*a.nodePlan, a.cfg.ServiceCIDRs); err != nil {
 			a.needsResync = true
 			return err
 		}
@@ -137,7 +137,7 @@ func (a *Applier) enableServiceCIDRs() error {
 
 // programNode writes the node's own addresses if they have changed. In that case it also marks all Services as dirty.
 func (a *Applier) programNode(next *model.Snapshot) error {
-	if a.node != nil && a.node.MatchesNode(next.Node) {
+	if a.nodePlan != nil && a.nodePlan.MatchesNode(next.Node) {
 		return nil
 	}
 	if next.Node.KubeProxy != nil && !a.cfg.NodePortsOnAllAddrs {
@@ -145,7 +145,7 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 	}
 
 	for svc := range next.Services() {
-		a.dirty[svc.Name] = true
+		a.dirtyServices[svc.Name] = true
 	}
 
 	node := nftables.PlanNode(next.Node)
@@ -154,7 +154,7 @@ func (a *Applier) programNode(next *model.Snapshot) error {
 			return err
 		}
 	}
-	a.node = &node
+	a.nodePlan = &node
 	return nil
 }
 
@@ -170,14 +170,14 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	defer a.deleteStaleFlows(next)
 
 	// Dirty Services are not programmed yet, so leave their old frontends alone.
-	for name := range a.dirty {
+	for name := range a.dirtyServices {
 		delete(a.awaitingReap, name)
 	}
 
 	round, err := a.runRound(ctx, next, a.awaitingReap, deleteRemoved)
 	if err == nil {
 		a.awaitingReap = round.failedNames()
-		errs := slices.Collect(maps.Values(round.failed))
+		errs := slices.Collect(maps.Values(round.failedServices))
 		err = errors.Join(errs...)
 	}
 	if err != nil {
@@ -186,8 +186,8 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 	}
 
 	// Sweep only when all Services are programmed, because until then their elements may look unowned.
-	if a.needsSweep && len(a.dirty) == 0 {
-		return a.sweepTables()
+	if a.mayHaveOrphans && len(a.dirtyServices) == 0 {
+		return a.deleteOrphanedElements()
 	}
 	return nil
 }
@@ -198,12 +198,12 @@ func (a *Applier) runRound(
 	ctx context.Context, next *model.Snapshot, names serviceSet, mode reapMode,
 ) (*syncRound, error) {
 	round := &syncRound{
-		tables:      a.tables,
-		metrics:     &a.metrics,
-		batch:       nfnl.NewBatch(),
-		failed:      serviceErrors{},
-		needsReap:   serviceSet{},
-		planService: func(name model.ServiceName) assign.Plan { return a.planService(next, name, mode) },
+		tables:         a.tables,
+		metrics:        &a.metrics,
+		batch:          nfnl.NewBatch(),
+		failedServices: serviceErrors{},
+		awaitingReap:   serviceSet{},
+		planService:    func(name model.ServiceName) assign.Plan { return a.planService(next, name, mode) },
 	}
 
 	err := round.run(ctx, slices.SortedFunc(maps.Keys(names), model.ServiceName.Compare))
@@ -211,20 +211,20 @@ func (a *Applier) runRound(
 		a.needsResync = true
 	}
 	if round.commitFailed {
-		a.needsSweep = true
+		a.mayHaveOrphans = true
 	}
 
 	// Forget earlier resyncs for the Services that have now succeeded.
-	maps.DeleteFunc(a.resyncedFor, func(name model.ServiceName, _ *model.Service) bool {
-		return names[name] && round.failed[name] == nil
+	maps.DeleteFunc(a.resyncedServiceVersions, func(name model.ServiceName, _ *model.Service) bool {
+		return names[name] && round.failedServices[name] == nil
 	})
 	// If the kernel rejected a Service, the recorded state may be wrong. Resync, but only once for each version of it.
-	for name, cause := range round.failed {
+	for name, cause := range round.failedServices {
 		svc := next.Service(name)
-		alreadyResynced := svc != nil && a.resyncedFor[name] == svc
-		if isRejection(cause) && !alreadyResynced {
+		alreadyResynced := svc != nil && a.resyncedServiceVersions[name] == svc
+		if isKernelRejection(cause) && !alreadyResynced {
 			a.needsResync = true
-			a.resyncedFor[name] = svc
+			a.resyncedServiceVersions[name] = svc
 		}
 	}
 	return round, err
@@ -233,7 +233,7 @@ func (a *Applier) runRound(
 // planService returns the desired state of one Service in a snapshot.
 func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode reapMode) assign.Plan {
 	planFor := func(name model.ServiceName) *nftables.ServicePlan {
-		return nftables.PlanService(next.Service(name), next.Node, a.excluded[name])
+		return nftables.PlanService(next.Service(name), next.Node, a.excludedServices[name])
 	}
 
 	return assign.Plan{
@@ -247,17 +247,17 @@ func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode
 	}
 }
 
-// sweepTables deletes the elements that belong to no Service.
-func (a *Applier) sweepTables() error {
+// deleteOrphanedElements deletes the elements that belong to no Service.
+func (a *Applier) deleteOrphanedElements() error {
 	for _, t := range a.tables {
-		t.pending.Add(assign.Sweep(t.state))
+		t.pendingChanges.Add(assign.Sweep(t.state))
 		if err := t.commitPending(nfnl.NewBatch()); err != nil {
 			a.needsResync = true
 			return fmt.Errorf("delete elements that belong to no Service: %w", err)
 		}
 	}
 
-	a.needsSweep = false
+	a.mayHaveOrphans = false
 	return nil
 }
 
@@ -272,11 +272,11 @@ func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
 		return ok
 	}
 
-	a.flows.Clean(conntrack.ProgrammedState{
+	a.flowCleaner.Clean(conntrack.ProgrammedState{
 		Snapshot:     next,
-		Excluded:     a.excluded,
-		Pending:      a.dirty,
-		FailedClosed: a.failedClosed,
+		Excluded:     a.excludedServices,
+		Pending:      a.dirtyServices,
+		FailedClosed: a.failedClosedServices,
 		HasFrontend:  hasFrontend,
 	})
 }

@@ -29,9 +29,9 @@ type syncRound struct {
 	planService func(model.ServiceName) assign.Plan
 	batch       *nfnl.Batch // buffer that all commits reuse
 
-	failed       serviceErrors
-	needsReap    serviceSet // Services with removed frontends that were kept
-	commitFailed bool       // a commit failed, so elements from the first steps of a change may be left over
+	failedServices serviceErrors
+	awaitingReap   serviceSet // Services with removed frontends that were kept
+	commitFailed   bool       // a commit failed, so elements from the first steps of a change may be left over
 }
 
 // run syncs the named Services, and replaces outdated tables even if there are no Services.
@@ -42,7 +42,7 @@ func (r *syncRound) run(ctx context.Context, names []model.ServiceName) error {
 	}
 
 	for len(names) > 0 || anyOutdated(r.tables) {
-		n := r.assignGroup(names, limit)
+		n := r.queueChanges(names, limit)
 		if err := r.commitGroup(ctx, names[:n]); err != nil {
 			return err
 		}
@@ -52,12 +52,12 @@ func (r *syncRound) run(ctx context.Context, names []model.ServiceName) error {
 }
 
 func anyOutdated(tables []*table) bool {
-	return slices.ContainsFunc(tables, func(t *table) bool { return t.outdated })
+	return slices.ContainsFunc(tables, func(t *table) bool { return t.isOutdated })
 }
 
-// assignGroup computes the changes of the first Services in names and queues them in the tables, until limit operations
+// queueChanges computes the changes of the first Services in names and queues them in the tables, until limit operations
 // are pending. It returns how many Services it has processed.
-func (r *syncRound) assignGroup(names []model.ServiceName, limit int) int {
+func (r *syncRound) queueChanges(names []model.ServiceName, limit int) int {
 	var n, operations int
 	for n < len(names) && operations < limit {
 		plan := r.planService(names[n])
@@ -68,14 +68,14 @@ func (r *syncRound) assignGroup(names []model.ServiceName, limit int) int {
 		for _, t := range r.tables {
 			change, err := assign.Assign(t.state, plan)
 			if err != nil {
-				r.failed[plan.Name] = err
+				r.failedServices[plan.Name] = err
 				continue
 			}
 
-			t.pending.Add(change)
-			operations += t.pending.Len()
+			t.pendingChanges.Add(change)
+			operations += t.pendingChanges.Len()
 			if change.NeedsReap {
-				r.needsReap[plan.Name] = true
+				r.awaitingReap[plan.Name] = true
 			}
 		}
 	}
@@ -103,22 +103,22 @@ func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName
 	r.commitFailed = true
 	// Discard the uncommitted changes. The retries compute them again.
 	for _, t := range r.tables {
-		t.pending.Rollback()
-		t.pending = t.state.NewBatch()
+		t.pendingChanges.Rollback()
+		t.pendingChanges = t.state.NewBatch()
 	}
 
 	// Bisecting needs a clear rejection by the kernel. And an outdated table can only be replaced as a whole.
-	if !isRejection(err) || anyOutdated(r.tables) {
+	if !isKernelRejection(err) || anyOutdated(r.tables) {
 		return err
 	}
 	if len(group) == 1 {
-		r.failed[group[0]] = err
+		r.failedServices[group[0]] = err
 		return nil
 	}
 
 	middle := len(group) / 2
 	for _, half := range [][]model.ServiceName{group[:middle], group[middle:]} {
-		r.assignGroup(half, math.MaxInt)
+		r.queueChanges(half, math.MaxInt)
 		if err := r.commitGroup(ctx, half); err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName
 // failedNames returns the names of the Services that failed.
 func (r *syncRound) failedNames() serviceSet {
 	names := serviceSet{}
-	for name := range r.failed {
+	for name := range r.failedServices {
 		names[name] = true
 	}
 	return names

@@ -10,12 +10,12 @@ func (a *Applier) SetServiceCIDRs(ranges []netip.Prefix) error {
 	defer a.mu.Unlock()
 
 	a.cfg.ServiceCIDRs = ranges
-	if a.node == nil {
+	if a.nodePlan == nil {
 		return nil
 	}
 
 	for _, t := range a.tables {
-		if err := t.writeNodeSets(*a.node, ranges); err != nil {
+		if err := t.writeNodeSets(*a.nodePlan, ranges); err != nil {
 			return err
 		}
 	}

@@ -18,18 +18,18 @@ import (
 // table manages the nftables table of one IP family.
 type table struct {
 	tableReader
-	state   *assign.State
-	pending *assign.Batch // changes for the next commit
+	state          *assign.State
+	pendingChanges *assign.Batch // changes for the next commit
 
-	// outdated is true if the kernel has a table of this name with other rules. The first commit replaces it.
-	outdated bool
-	// awaitingServices is true while a new table does not have all Services yet. Until then the Service CIDRs are left
+	// isOutdated is true if the kernel has a table of this name with other rules. The first commit replaces it.
+	isOutdated bool
+	// awaitsInitialSync is true while a new table does not have all Services yet. Until then the Service CIDRs are left
 	// out, so that the table does not drop or refuse connections that kube-proxy may still serve.
-	awaitingServices bool
+	awaitsInitialSync bool
 
-	nodeElements map[rules.SetName][]nfnl.Element // desired contents of rules.NodeSets
-	localAddrs   []netip.Prefix                   // the machine's addresses; set only with NoFib
-	affinity     affinityUsage
+	nodeElements  map[rules.SetName][]nfnl.Element // desired contents of rules.NodeSets
+	localAddrs    []netip.Prefix                   // the machine's addresses; set only with NoFib
+	affinityUsage affinityUsage
 
 	onFrontendRemoved func(nftables.Key) // called for each frontend that was deleted or replaced
 	onInstalled       func()             // called once a new table has all Services
@@ -48,15 +48,15 @@ func newTable(kernel Kernel, spec rules.Table, onFrontendRemoved func(nftables.K
 // resetState discards the recorded state and the pending changes. It remembers only which IDs were already allocated.
 func (t *table) resetState() {
 	t.state = assign.NewState(t.Family, t.state)
-	t.pending = t.state.NewBatch()
+	t.pendingChanges = t.state.NewBatch()
 }
 
 // commitPending sends the pending changes to the kernel step by step, and updates the state after each step. It uses b
 // as a buffer. After an error the state still matches the kernel, unless the error is nfnl.ErrUnknownOutcome.
 func (t *table) commitPending(b *nfnl.Batch) error {
-	changes := t.pending
-	t.pending = t.state.NewBatch()
-	if t.outdated {
+	changes := t.pendingChanges
+	t.pendingChanges = t.state.NewBatch()
+	if t.isOutdated {
 		return t.replaceTable(changes)
 	}
 
@@ -103,7 +103,7 @@ func (t *table) replaceTable(changes *assign.Batch) error {
 		return fmt.Errorf("replace outdated table %s %s: %w", t.ID, t.Name, err)
 	}
 
-	t.outdated = false
+	t.isOutdated = false
 	t.state.AddStaticElements()
 	for step, ops := range steps {
 		t.markCommitted(changes, assign.Step(step), ops)
@@ -174,7 +174,7 @@ func extractClasses(elements iter.Seq[*rules.Element]) []rules.Class {
 // correct.
 func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) error {
 	// A new table gets no Service CIDRs yet, because it would drop traffic to the Services that it still lacks.
-	if t.awaitingServices {
+	if t.awaitsInitialSync {
 		serviceCIDRs = nil
 	}
 	// Without the fib expression, the rules cannot test whether an address is local, so the set must list them.
@@ -183,7 +183,7 @@ func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	}
 
 	t.nodeElements = t.NodeElements(plan, serviceCIDRs)
-	if t.outdated {
+	if t.isOutdated {
 		return nil // replaceTable writes them together with the new table
 	}
 

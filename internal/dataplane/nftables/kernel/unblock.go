@@ -23,7 +23,7 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err
 
 	b := nfnl.NewBatch()
 	for _, addr := range addrs {
-		blocked, err := isBlocked(conn, addr)
+		blocked, err := isBlockedByServiceCIDR(conn, addr)
 		if err != nil {
 			return nil, explainKernelError(err)
 		}
@@ -35,8 +35,8 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err
 	return unblocked, conn.Commit(b)
 }
 
-// isBlocked reports whether the rules drop packets to addr, because it is in a Service CIDR but is not a ClusterIP.
-func isBlocked(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
+// isBlockedByServiceCIDR reports whether the rules drop packets to addr, because it is in a Service CIDR but is not a ClusterIP.
+func isBlockedByServiceCIDR(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
 	family := nfnl.FamilyOf(addr)
 
 	// The kernel stores each CIDR as a start element and an end element. addr is in a CIDR if the nearest element at or
@@ -55,7 +55,7 @@ func isBlocked(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
 		}
 	})
 	if err != nil || !inRange {
-		return false, ignoreMissing(err)
+		return false, ignoreENOENT(err)
 	}
 
 	for _, set := range []rules.SetName{rules.SetVIP, rules.SetPassthrough} {

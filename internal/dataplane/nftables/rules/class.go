@@ -35,8 +35,8 @@ const (
 	sourceRangesBit = 1 << 31
 )
 
-// appendWords appends the two words that encode the class.
-func (c Class) appendWords(b []byte) []byte {
+// appendEncoded appends the two words that encode the class.
+func (c Class) appendEncoded(b []byte) []byte {
 	packed := c.AffinitySeconds | uint32(c.Unserved)<<unservedShift
 	if c.HasSourceRanges {
 		packed |= sourceRangesBit
@@ -46,7 +46,7 @@ func (c Class) appendWords(b []byte) []byte {
 	return appendUint32(b, packed)
 }
 
-// readClass decodes the two words that Class.appendWords has written.
+// readClass decodes the two words that Class.appendEncoded has written.
 func (r *fieldReader) readClass() Class {
 	slots := r.readUint32()
 	packed := r.readUint32()
@@ -63,8 +63,8 @@ func (c Class) Base() Class {
 	return Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds, Unserved: c.Unserved}
 }
 
-// maxAffinity is the largest sessionAffinityConfig.clientIP.timeoutSeconds that the API accepts.
-const maxAffinity = 86400 * time.Second
+// maxAffinityTimeout is the largest sessionAffinityConfig.clientIP.timeoutSeconds that the API accepts.
+const maxAffinityTimeout = 86400 * time.Second
 
 // ClassFromPlan converts a planned class to the kernel's form. The result has no source range check.
 func ClassFromPlan(c nftables.Class) Class {
@@ -75,7 +75,7 @@ func ClassFromPlan(c nftables.Class) Class {
 		return DropClass
 	}
 
-	affinity := min(c.Affinity, maxAffinity)
+	affinity := min(c.Affinity, maxAffinityTimeout)
 	return Class{
 		Slots:           uint32(c.Slots),
 		AffinitySeconds: uint32(math.Ceil(affinity.Seconds())),
@@ -109,8 +109,8 @@ func (c Class) String() string {
 // affinityChainPrefix starts the name of every chain with session affinity, and of no other chain.
 const affinityChainPrefix = "affinity-"
 
-// commentRandom marks the rule that chooses a random endpoint.
-const commentRandom = "random endpoint"
+// randomEndpointRuleComment marks the rule that chooses a random endpoint.
+const randomEndpointRuleComment = "random endpoint"
 
 // ChainName returns the name of the class's chain.
 func (c Class) ChainName() string {
@@ -118,9 +118,9 @@ func (c Class) ChainName() string {
 	case c.HasSourceRanges:
 		return c.Base().ChainName() + "-in-range"
 	case c == RejectClass:
-		return chainRefused
+		return chainCountRefused
 	case c == DropClass:
-		return chainDropped
+		return chainCountDropped
 	case c.Unserved > 0:
 		served := Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds}
 		return fmt.Sprintf("%s-unserved-%d", served.ChainName(), c.Unserved)
@@ -142,7 +142,7 @@ func (t Table) AddClass(b *nfnl.Batch, c Class) {
 	}
 
 	b.AddElements(t.ID, t.Name, SetClass, nfnl.Element{
-		Key:     c.appendWords(nil),
+		Key:     c.appendEncoded(nil),
 		Verdict: &nfnl.Verdict{Code: nfnl.Goto, Chain: c.ChainName()},
 	})
 }
@@ -151,7 +151,7 @@ func (t Table) AddClass(b *nfnl.Batch, c Class) {
 // may jump to another.
 func (t Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	for _, c := range classes {
-		b.DeleteElements(t.ID, t.Name, SetClass, nfnl.Element{Key: c.appendWords(nil)})
+		b.DeleteElements(t.ID, t.Name, SetClass, nfnl.Element{Key: c.appendEncoded(nil)})
 		b.FlushChain(t.ID, t.Name, c.ChainName())
 	}
 	for _, c := range classes {
@@ -173,7 +173,7 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 	if c.HasSourceRanges {
 		loadClient, clientKey, _ := t.loadClientAddr()
 		matchClient := exprs(loadClient, nfnl.Lookup(SetSourceRanges, clientKey))
-		lookupPool := t.lookupPool(t.loadKey()) // NodePorts have no source ranges, so their key is not tried
+		lookupPool := t.lookupPool(t.loadFrontendKey()) // NodePorts have no source ranges, so their key is not tried
 
 		add("client in range", lookupPool, matchClient, countedVerdict(nfnl.Goto, c.Base().ChainName()))
 		add("client not in range", lookupPool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
@@ -183,17 +183,17 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 
 	// The unserved fraction of connections is refused for TCP, and dropped for other protocols.
 	if c.Unserved > 0 {
-		add("unserved TCP", t.matchUnserved(c, nfnl.Equal), goTo(chainRefused))
-		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainDropped))
+		add("unserved TCP", t.matchUnserved(c, nfnl.Equal), goTo(chainCountRefused))
+		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainCountDropped))
 	}
 
 	// With session affinity, a client reaches the random rule only if the affinity map has no room for it.
-	for _, loadKey := range t.keyLoaders() {
+	for _, loadKey := range t.frontendKeyLoaders() {
 		if c.AffinitySeconds > 0 {
 			add("known client", t.lookupPool(loadKey), t.forwardKnownClient(c))
 			add("new client", t.lookupPool(loadKey), t.forwardNewClient(c))
 		}
-		add(commentRandom, t.lookupPool(loadKey), t.forwardToRandomEndpoint(c))
+		add(randomEndpointRuleComment, t.lookupPool(loadKey), t.forwardToRandomEndpoint(c))
 	}
 
 	add("look-up failed", countedVerdict(nfnl.Drop, ""))
@@ -223,7 +223,7 @@ func (t Table) loadRandom(n uint32, dst nfnl.Reg) []nfnl.Expr {
 // lookupPool runs loadKey and looks up the packet's frontend, which leaves the pool ID in poolRegister. The class
 // follows in the next two registers, which later expressions overwrite.
 func (f *Family) lookupPool(loadKey []nfnl.Expr) []nfnl.Expr {
-	return append(slices.Clip(loadKey), f.lookupService())
+	return append(slices.Clip(loadKey), f.lookupFrontend())
 }
 
 // forwardToRandomEndpoint picks a random slot of the pool and forwards the connection to the slot's endpoint.

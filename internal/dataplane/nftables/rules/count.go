@@ -25,11 +25,11 @@ func (f *Family) countForPool(verdict model.Verdict) []nfnl.Expr {
 	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(verdict))), nfnl.Lookup(SetCount, pool))
 }
 
-// countingRules returns the rules of chainRefused or chainDropped. They count the connection for its pool, and then go
+// countingRules returns the rules of chainCountRefused or chainCountDropped. They count the connection for its pool, and then go
 // to verdictChain, which refuses or drops it.
 func (t Table) countingRules(chain string, verdict model.Verdict, verdictChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
-	for _, loadKey := range t.keyLoaders() {
+	for _, loadKey := range t.frontendKeyLoaders() {
 		rules = append(rules, t.newRule(chain, "count", t.lookupPool(loadKey), t.countForPool(verdict), goTo(verdictChain)))
 	}
 	return append(rules, t.newRule(chain, "look-up failed", goTo(verdictChain)))
@@ -41,7 +41,7 @@ func CountConnections(rules []nfnl.Rule) map[string]uint64 {
 	counts := map[string]uint64{"forwarded": 0, "refused": 0, "dropped": 0}
 	for _, rule := range rules {
 		verdict, packets := ruleOutcome(rule)
-		if verdict != "" && rule.Comment != commentPing && rule.Comment != commentInvalid {
+		if verdict != "" && rule.Comment != pingRuleComment && rule.Comment != invalidPacketRuleComment {
 			counts[verdict] += packets
 		}
 	}
@@ -52,7 +52,7 @@ func CountConnections(rules []nfnl.Rule) map[string]uint64 {
 // session affinity, these connections fall through to the rule that picks a random endpoint.
 func CountAffinityOverflows(rules []nfnl.Rule) (sum uint64) {
 	for _, rule := range rules {
-		if rule.Comment == commentRandom && strings.HasPrefix(rule.Chain, affinityChainPrefix) {
+		if rule.Comment == randomEndpointRuleComment && strings.HasPrefix(rule.Chain, affinityChainPrefix) {
 			_, packets := ruleOutcome(rule)
 			sum += packets
 		}

@@ -110,7 +110,7 @@ func (en *Encoder) appendKey(b []byte, e Element) []byte {
 		b = en.appendAddr(b, e.Key.Addr)
 		return en.appendAddr(b, e.Key.Addr)
 	case SetClass:
-		return e.Class.appendWords(b)
+		return e.Class.appendEncoded(b)
 	case SetSourceRanges:
 		b = appendUint32(b, e.Pool)
 		return en.appendAddr(b, e.Prefix.Addr())
@@ -124,10 +124,10 @@ func (en *Encoder) appendKey(b []byte, e Element) []byte {
 func (en *Encoder) appendData(b []byte, e Element) []byte {
 	switch e.Set {
 	case SetService:
-		b = appendPadded(b, e.Pool)
-		return e.Class.appendWords(b)
+		b = appendPaddedUint32(b, e.Pool)
+		return e.Class.appendEncoded(b)
 	case SetSlot:
-		return appendPadded(b, e.Endpoint)
+		return appendPaddedUint32(b, e.Endpoint)
 	case SetEndpoint:
 		b = en.appendAddr(b, e.Target.Addr())
 		return appendPort(b, e.Target.Port())
@@ -150,7 +150,7 @@ func (en *Encoder) Decode(set SetName, raw nfnl.Element) (e Element, ok bool) {
 	switch set {
 	case SetService:
 		e.Key = key.readFrontendKey()
-		e.Pool = data.readPadded()
+		e.Pool = data.readPaddedUint32()
 		e.Class = data.readClass()
 		e.Label = raw.Comment
 	case SetMasquerade:
@@ -158,7 +158,7 @@ func (en *Encoder) Decode(set SetName, raw nfnl.Element) (e Element, ok bool) {
 	case SetSlot:
 		e.Pool = key.readUint32()
 		e.Slot = key.readUint32()
-		e.Endpoint = data.readPadded()
+		e.Endpoint = data.readPaddedUint32()
 		valid = e.Slot < MaxSlots
 	case SetEndpoint:
 		e.Endpoint = key.readUint32()
@@ -198,5 +198,5 @@ func (f *Family) AffinityKey(pool uint32, client netip.Addr) []byte {
 // AffinityEndpoint returns the endpoint ID stored in an element of SetAffinity.
 func (f *Family) AffinityEndpoint(raw nfnl.Element) uint32 {
 	data := fieldReader{family: f, buf: raw.Data}
-	return data.readPadded()
+	return data.readPaddedUint32()
 }

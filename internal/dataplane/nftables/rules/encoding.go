@@ -21,8 +21,8 @@ func (f *Family) appendAddr(b []byte, a netip.Addr) []byte {
 
 func appendUint32(b []byte, v uint32) []byte { return binary.NativeEndian.AppendUint32(b, v) }
 
-// appendPadded appends an unused zero word followed by v. The comment on the set names explains the padding.
-func appendPadded(b []byte, v uint32) []byte {
+// appendPaddedUint32 appends an unused zero word followed by v. The comment on the set names explains the padding.
+func appendPaddedUint32(b []byte, v uint32) []byte {
 	b = appendUint32(b, 0)
 	return appendUint32(b, v)
 }
@@ -47,8 +47,8 @@ func (r *fieldReader) readBytes(n int) []byte {
 
 func (r *fieldReader) readUint32() uint32 { return binary.NativeEndian.Uint32(r.readBytes(4)) }
 
-// readPadded skips an unused word and returns the next one. It is the inverse of appendPadded.
-func (r *fieldReader) readPadded() uint32 {
+// readPaddedUint32 skips an unused word and returns the next one. It is the inverse of appendPaddedUint32.
+func (r *fieldReader) readPaddedUint32() uint32 {
 	r.readUint32()
 	return r.readUint32()
 }

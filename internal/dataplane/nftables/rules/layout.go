@@ -30,7 +30,7 @@ const (
 	SetScope         = "scope"   // source address (intervals)             -> 0 . scope
 	SetLink          = "link"    // incoming interface name (intervals)    -> scope
 	SetCombinedScope = "either"  // source scope . interface scope         -> 0 . scope
-	SetNode          = "node"    // nodeKeyAddress or nodeKeyInside        -> the node's own address
+	SetNode          = "node"    // keyNodeAddr or keyInsideSNATAddr        -> the node's own address
 	SetServiceCIDRs  = "range"   // addresses in the Service CIDRs (intervals)
 	SetService       = "svc"     // scope . address . protocol . port      -> 0 . pool . slots . affinity
 	SetClass         = "class"   // slots . affinity                       -> goto the class's chain
@@ -50,12 +50,12 @@ const (
 
 // The keys of SetNode.
 const (
-	// nodeKeyAddress selects the address that answers pings, and that is the SNAT source on the pod interfaces of
+	// keyNodeAddr selects the address that answers pings, and that is the SNAT source on the pod interfaces of
 	// `minato up`.
-	nodeKeyAddress = 0
-	// nodeKeyInside selects the SNAT source for connections to addresses of scope Inside. If the element is missing,
+	keyNodeAddr = 0
+	// keyInsideSNATAddr selects the SNAT source for connections to addresses of scope Inside. If the element is missing,
 	// they get the address of the outgoing interface.
-	nodeKeyInside = 1
+	keyInsideSNATAddr = 1
 )
 
 // Family holds everything that differs between the tables for IPv4 and IPv6.

@@ -33,13 +33,13 @@ func (t Table) localOriginRules() []nfnl.Rule {
 	masqueradedFromOutside := slices.Concat(
 		loadScopeOutside(),
 		t.loadDestination(t.loadDestAddr()),
-		exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regKey))),
+		exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regFrontendKey))),
 	)
 
 	return []nfnl.Rule{
 		// The first matching rule decides. A source of scope Inside is kept. Any other source is masqueraded, except at a
 		// ClusterIP that does not masquerade connections from other machines either.
-		t.newRule(chainLocalOrigin, "source is inside", t.matchInside(t.saddrOffset), next),
+		t.newRule(chainLocalOrigin, "source is inside", t.matchScopeInside(t.saddrOffset), next),
 		t.newRule(chainLocalOrigin, "masquerade as for other machines", masqueradedFromOutside, masquerade, next),
 		t.newRule(chainLocalOrigin, "ClusterIP", t.matchDestAddrIn(SetVIP), next),
 		t.newRule(chainLocalOrigin, "external address", masquerade, next),
@@ -66,14 +66,14 @@ func (t Table) postroutingRules() []nfnl.Rule {
 		// Masquerade a connection with DNAT if it is marked, or if an endpoint connects to itself. Clear the mark, because a
 		// tunnel would copy it to the outer packet.
 		t.newRule(chainPostrouting, "not translated", notTranslated, returnFromChain()),
-		t.newRule(chainPostrouting, "masquerade", isMarked, setMasqueradeMark(0), countedVerdict(nfnl.Goto, chainSource)),
-		t.newRule(chainPostrouting, "to itself", isHairpin, countedVerdict(nfnl.Goto, chainSource)),
+		t.newRule(chainPostrouting, "masquerade", isMarked, setMasqueradeMark(0), countedVerdict(nfnl.Goto, chainChooseSNAT)),
+		t.newRule(chainPostrouting, "to itself", isHairpin, countedVerdict(nfnl.Goto, chainChooseSNAT)),
 
 		// Choose the new source. Nodes that the command `minato up` created use their own address for their pods and for
 		// themselves. Everything else gets the address of the outgoing interface.
-		t.newRule(chainSource, "pod link of minato up", toPodInterface, t.snatToNodeAddr(nodeKeyAddress)),
-		t.newRule(chainSource, "inside a node of minato up", t.matchInside(t.daddrOffset), t.snatToNodeAddr(nodeKeyInside)),
-		t.newRule(chainSource, "address of the outgoing link", exprs(nfnl.Masquerade())),
+		t.newRule(chainChooseSNAT, "pod link of minato up", toPodInterface, t.snatToNodeAddr(keyNodeAddr)),
+		t.newRule(chainChooseSNAT, "inside a node of minato up", t.matchScopeInside(t.daddrOffset), t.snatToNodeAddr(keyInsideSNATAddr)),
+		t.newRule(chainChooseSNAT, "address of the outgoing link", exprs(nfnl.Masquerade())),
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 
 // NodeElements returns the complete contents of each of the NodeSets.
 func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefix) map[SetName][]nfnl.Element {
-	inside := appendPadded(nil, uint32(model.Inside))
-	outside := appendPadded(nil, uint32(model.Outside))
+	inside := appendPaddedUint32(nil, uint32(model.Inside))
+	outside := appendPaddedUint32(nil, uint32(model.Outside))
 	sourceScopes := []nfnl.Element{{CatchAll: true, Data: outside}}
 	sourceScopes = append(sourceScopes, f.intervalElements(plan.InsideCIDRs, inside)...)
 
@@ -41,9 +41,9 @@ func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
 	}
 
 	addr := f.appendAddr(nil, source)
-	elements := []nfnl.Element{{Key: appendUint32(nil, nodeKeyAddress), Data: addr}}
+	elements := []nfnl.Element{{Key: appendUint32(nil, keyNodeAddr), Data: addr}}
 	if plan.UseSourceForInside {
-		elements = append(elements, nfnl.Element{Key: appendUint32(nil, nodeKeyInside), Data: addr})
+		elements = append(elements, nfnl.Element{Key: appendUint32(nil, keyInsideSNATAddr), Data: addr})
 	}
 	return elements
 }

@@ -39,18 +39,18 @@ import (
 
 // The names of the static chains. In addition, each class has a chain of its own.
 const (
-	chainPrerouting  = "prerouting"
-	chainOutput      = "output"
-	chainForward     = "forward"
-	chainPostrouting = "postrouting"
-	chainLocalOrigin = "own"      // handles connections to frontends that start on the node
-	chainFrontend    = "frontend" // handles all connections to frontends
-	chainVIP         = "vip"      // handles packets to the Service CIDRs that match no frontend
-	chainSource      = "source"   // chooses the source address for SNAT
-	chainReject      = "reject"
-	chainDrop        = "drop"
-	chainRefused     = "count-refused" // counts a refused connection for its Service, then goes to chainReject
-	chainDropped     = "count-dropped" // counts a dropped connection for its Service, then goes to chainDrop
+	chainPrerouting         = "prerouting"
+	chainOutput             = "output"
+	chainForward            = "forward"
+	chainPostrouting        = "postrouting"
+	chainLocalOrigin        = "own"      // handles connections to frontends that start on the node
+	chainFrontend           = "frontend" // handles all connections to frontends
+	chainUnmatchedServiceIP = "vip"      // handles packets to the Service CIDRs that match no frontend
+	chainChooseSNAT         = "source"   // chooses the source address for SNAT
+	chainReject             = "reject"
+	chainDrop               = "drop"
+	chainCountRefused       = "count-refused" // counts a refused connection for its Service, then goes to chainReject
+	chainCountDropped       = "count-dropped" // counts a dropped connection for its Service, then goes to chainDrop
 )
 
 // Table generates the rules of one nftables table. The rules contain no addresses or ports of Services, so they never
@@ -86,10 +86,10 @@ func (t Table) Chains() []nfnl.Chain {
 	return []nfnl.Chain{
 		regular(chainReject),
 		regular(chainDrop),
-		regular(chainRefused),
-		regular(chainDropped),
-		regular(chainVIP),
-		regular(chainSource),
+		regular(chainCountRefused),
+		regular(chainCountDropped),
+		regular(chainUnmatchedServiceIP),
+		regular(chainChooseSNAT),
 		regular(chainFrontend),
 		regular(chainLocalOrigin),
 		base(chainPrerouting, "nat", nfnl.Prerouting, nfnl.PriorityServices),
@@ -133,13 +133,13 @@ func (f *Family) matchDestAddrIn(set SetName) []nfnl.Expr {
 func (t Table) StaticRules() []nfnl.Rule {
 	return slices.Concat(
 		t.rejectAndDropRules(),
-		t.countingRules(chainRefused, model.Reject, chainReject),
-		t.countingRules(chainDropped, model.Drop, chainDrop),
-		t.vipRules(),
+		t.countingRules(chainCountRefused, model.Reject, chainReject),
+		t.countingRules(chainCountDropped, model.Drop, chainDrop),
+		t.unmatchedServiceIPRules(),
 		t.frontendRules(),
 		t.localOriginRules(),
-		t.entryRules(chainPrerouting, chainFrontend),
-		t.entryRules(chainOutput, chainLocalOrigin),
+		t.dnatBaseChainRules(chainPrerouting, chainFrontend),
+		t.dnatBaseChainRules(chainOutput, chainLocalOrigin),
 		t.forwardRules(),
 		t.postroutingRules(),
 	)
@@ -155,12 +155,12 @@ func (t Table) rejectAndDropRules() []nfnl.Rule {
 	}
 }
 
-// vipRules returns the rules for packets to the Service CIDRs that match no frontend.
-func (t Table) vipRules() []nfnl.Rule {
+// unmatchedServiceIPRules returns the rules for packets to the Service CIDRs that match no frontend.
+func (t Table) unmatchedServiceIPRules() []nfnl.Rule {
 	return []nfnl.Rule{
-		t.newRule(chainVIP, "answered by others", t.matchDestAddrIn(SetPassthrough), countedVerdict(nfnl.Return, "")),
-		t.newRule(chainVIP, "no such port", t.matchDestAddrIn(SetVIP), countedVerdict(nfnl.Goto, chainReject)),
-		t.newRule(chainVIP, "no such Service", countedVerdict(nfnl.Drop, "")),
+		t.newRule(chainUnmatchedServiceIP, "answered by others", t.matchDestAddrIn(SetPassthrough), countedVerdict(nfnl.Return, "")),
+		t.newRule(chainUnmatchedServiceIP, "no such port", t.matchDestAddrIn(SetVIP), countedVerdict(nfnl.Goto, chainReject)),
+		t.newRule(chainUnmatchedServiceIP, "no such Service", countedVerdict(nfnl.Drop, "")),
 	}
 }
 
@@ -172,8 +172,8 @@ func (t Table) forwardRules() []nfnl.Rule {
 
 	var rules []nfnl.Rule
 	if !t.ConntrackLiberal {
-		fromPod := append(t.loadScope(), nfnl.Cmp(nfnl.Equal, nfnl.R(regKey), nfnl.NativeU32(uint32(model.Inside))))
-		toPod := t.matchInside(t.daddrOffset)
+		fromPod := append(t.loadScope(), nfnl.Cmp(nfnl.Equal, nfnl.R(regFrontendKey), nfnl.NativeU32(uint32(model.Inside))))
+		toPod := t.matchScopeInside(t.daddrOffset)
 		// SetHairpin holds each local endpoint as a pair of equal addresses, so load the source twice.
 		fromEndpoint := exprs(
 			t.loadAddr(t.saddrOffset, 0),
@@ -181,16 +181,16 @@ func (t Table) forwardRules() []nfnl.Rule {
 			nfnl.Lookup(SetHairpin, nfnl.R(0)),
 		)
 		for _, match := range [][]nfnl.Expr{fromPod, toPod, fromEndpoint} {
-			rules = append(rules, t.newRule(chainForward, commentInvalid, matchInvalidTCP(), match, drop))
+			rules = append(rules, t.newRule(chainForward, invalidPacketRuleComment, matchInvalidTCP(), match, drop))
 		}
 	}
 
 	return append(rules, t.newRule(chainForward, "no such port of a load balancer", t.matchDestAddrIn(SetLB), drop))
 }
 
-// entryRules returns the rules of a base chain that performs DNAT. If a connection's destination is a frontend, the
+// dnatBaseChainRules returns the rules of a base chain that performs DNAT. If a connection's destination is a frontend, the
 // rules go to targetChain. They also handle other packets to the Service CIDRs, and pings to LoadBalancer IPs.
-func (t Table) entryRules(chain, targetChain string) []nfnl.Rule {
+func (t Table) dnatBaseChainRules(chain, targetChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(comment string, parts ...[]nfnl.Expr) {
 		rules = append(rules, t.newRule(chain, comment, parts...))
@@ -204,13 +204,13 @@ func (t Table) entryRules(chain, targetChain string) []nfnl.Rule {
 	}
 
 	// Each frontend is stored twice, for clients inside and outside the cluster. Either entry proves that it exists.
-	add("frontend", loadScopeOutside(), t.loadDestination(t.loadDestAddr()), exprs(t.lookupService()), goTo(targetChain))
+	add("frontend", loadScopeOutside(), t.loadDestination(t.loadDestAddr()), exprs(t.lookupFrontend()), goTo(targetChain))
 	if t.NodePortsOnAllAddrs {
 		add("NodePort", loadScopeOutside(), t.matchNodePort(), goTo(targetChain))
 	}
 
-	add("rest of the service range", t.dispatchServiceCIDRs())
-	add(commentPing, t.answerPing(loadDaddr))
+	add("rest of the service range", t.gotoIfInServiceCIDRs())
+	add(pingRuleComment, t.answerPing(loadDaddr))
 	return rules
 }
 
@@ -223,28 +223,28 @@ func (t Table) frontendRules() []nfnl.Rule {
 
 	// The lookup in SetService leaves the class in the registers after the pool ID.
 	classRegister := t.poolRegister() + 1
-	for _, loadKey := range t.keyLoaders() {
-		add("masquerade", loadKey, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regKey))), setMasqueradeMark(MasqueradeMark))
-		add("to its class", loadKey, exprs(t.lookupService(), nfnl.LookupVerdict(SetClass, classRegister)))
+	for _, loadKey := range t.frontendKeyLoaders() {
+		add("masquerade", loadKey, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regFrontendKey))), setMasqueradeMark(MasqueradeMark))
+		add("to its class", loadKey, exprs(t.lookupFrontend(), nfnl.LookupVerdict(SetClass, classRegister)))
 	}
 	// The frontend exists, but its class has no chain. Drop the packet instead of letting it pass without DNAT.
-	for _, loadKey := range t.keyLoaders() {
-		add("without a class", loadKey, exprs(t.lookupService()), countedVerdict(nfnl.Drop, ""))
+	for _, loadKey := range t.frontendKeyLoaders() {
+		add("without a class", loadKey, exprs(t.lookupFrontend()), countedVerdict(nfnl.Drop, ""))
 	}
 
 	// The entry rules found the frontend for scope Outside, but it is gone for this packet's scope. That can happen after
 	// a restart, when the two scopes of a removed frontend may be deleted one after the other.
-	add("no longer a frontend", setMasqueradeMark(0), t.dispatchServiceCIDRs())
+	add("no longer a frontend", setMasqueradeMark(0), t.gotoIfInServiceCIDRs())
 	return rules
 }
 
-// dispatchServiceCIDRs sends packets whose destination is in the Service CIDRs to chainVIP.
-func (f *Family) dispatchServiceCIDRs() []nfnl.Expr {
-	return append(f.matchDestAddrIn(SetServiceCIDRs), countedVerdict(nfnl.Goto, chainVIP)...)
+// gotoIfInServiceCIDRs sends packets whose destination is in the Service CIDRs to chainUnmatchedServiceIP.
+func (f *Family) gotoIfInServiceCIDRs() []nfnl.Expr {
+	return append(f.matchDestAddrIn(SetServiceCIDRs), countedVerdict(nfnl.Goto, chainUnmatchedServiceIP)...)
 }
 
-// commentInvalid marks the rules that drop invalid packets. They count single packets instead of connections.
-const commentInvalid = "not in order"
+// invalidPacketRuleComment marks the rules that drop invalid packets. They count single packets instead of connections.
+const invalidPacketRuleComment = "not in order"
 
 // matchInvalidTCP matches TCP packets that conntrack does not recognize as part of a connection. Conntrack does not
 // translate such a packet, so the client would see a reply from an unknown address and reset the connection
@@ -254,8 +254,8 @@ func matchInvalidTCP() []nfnl.Expr {
 	return append(isInvalid, matchProtocol(nfnl.Equal, byte(model.TCP))...)
 }
 
-// commentPing marks the rule that counts pings, which are not connections.
-const commentPing = "ping"
+// pingRuleComment marks the rule that counts pings, which are not connections.
+const pingRuleComment = "ping"
 
 // answerPing DNATs echo requests for a LoadBalancer IP to the node's own address, so that the node answers them.
 // loadDaddr must load the destination address into register 0.
@@ -265,7 +265,7 @@ func (f *Family) answerPing(loadDaddr nfnl.Expr) []nfnl.Expr {
 		nfnl.Cmp(nfnl.Equal, nfnl.R(0), []byte{f.echoRequestType}),
 		loadDaddr,
 		nfnl.Lookup(SetLB, nfnl.R(0)),
-		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(nodeKeyAddress)),
+		nfnl.Immediate(nfnl.R(0), nfnl.NativeU32(keyNodeAddr)),
 		nfnl.LookupMap(SetNode, nfnl.R(0), nfnl.R(f.addrWords)),
 		nfnl.Counter(),
 		nfnl.DNATAddr(f.ID, nfnl.R(f.addrWords)),

@@ -37,7 +37,7 @@ func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) 
 				start := len(denials)
 				restart := func() { denials = denials[:start] }
 				collect := func(e nfnl.Element) { denials = append(denials, decodeDenial(n.Name, d, e)) }
-				err := n.conn.Elements(l.nftFamily(), l.name, deniedName(d), restart, collect)
+				err := n.conn.Elements(l.nftFamily(), l.name, denialChainName(d), restart, collect)
 				if err != nil || len(denials)-start >= MaxDenials {
 					complete = false
 				}
@@ -106,7 +106,7 @@ func (a *Applier) DeniedPackets(nodeName string) (packets map[netpol.Direction]u
 		for _, table := range tables {
 			for d := range packets {
 				// The packets are counted by a rule in the denial chain.
-				rules, listErr := n.conn.Rules(table.nftFamily(), table.name, deniedName(d))
+				rules, listErr := n.conn.Rules(table.nftFamily(), table.name, denialChainName(d))
 				for _, r := range rules {
 					packets[d] += r.Packets()
 				}

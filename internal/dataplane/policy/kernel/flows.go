@@ -20,12 +20,12 @@ import (
 // flow is a conntrack entry, with the source and destination that the policy rules see.
 type flow struct {
 	nfnl.Flow
-	node     *node
-	podCIDR  netip.Prefix // the node's pod CIDR
-	from     netip.Addr
-	to       netip.AddrPort
-	fromNode bool   // opened by the node itself, other than by its Ingress proxy
-	socket   socket // the Ingress proxy's socket, if the proxy on this node opened the flow
+	node         *node
+	podCIDR      netip.Prefix // the node's pod CIDR
+	from         netip.Addr
+	to           netip.AddrPort
+	openedByNode bool   // opened by the node itself, other than by its Ingress proxy
+	proxySocket  socket // the Ingress proxy's socket, if the proxy on this node opened the flow
 }
 
 // ResetDeniedConnections terminates the open connections that changes since the last call have forbidden. It reads the
@@ -55,8 +55,8 @@ func (a *Applier) ResetDeniedConnections() error {
 
 	// Close the Ingress proxy's sockets first, and then delete the conntrack entries.
 	for _, f := range flows {
-		if f.socket != nil {
-			shutdownSocket(f.socket)
+		if f.proxySocket != nil {
+			shutdownSocket(f.proxySocket)
 		}
 	}
 	for _, f := range flows {
@@ -88,18 +88,18 @@ func (n *node) forEachFlow(yield func(flow)) error {
 		for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, family.icmpProtocol()} {
 			err := n.conn.Flows(nfnl.FamilyOf(family.ClusterDNS), protocol, func(tracked nfnl.Flow) {
 				f := flow{
-					Flow:     tracked,
-					node:     n,
-					podCIDR:  family.PodCIDR,
-					from:     tracked.Src.Addr(),
-					to:       tracked.ReplySrc,
-					fromNode: slices.Contains(hostAddrs, tracked.Src.Addr()),
+					Flow:         tracked,
+					node:         n,
+					podCIDR:      family.PodCIDR,
+					from:         tracked.Src.Addr(),
+					to:           tracked.ReplySrc,
+					openedByNode: slices.Contains(hostAddrs, tracked.Src.Addr()),
 				}
 				// Port 53 of the node's DNS server may be redirected, but policies apply to the original port.
 				if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
 					f.to = tracked.Dst
 				}
-				if f.fromNode || f.podCIDR.Contains(f.from) || f.podCIDR.Contains(f.to.Addr()) {
+				if f.openedByNode || f.podCIDR.Contains(f.from) || f.podCIDR.Contains(f.to.Addr()) {
 					yield(f)
 				}
 			})
@@ -119,15 +119,15 @@ func (a *Applier) markProxyFlows(flows []flow) {
 		f := &flows[i]
 		protocol := model.Protocol(f.Protocol)
 		proxy := netpol.ProxySourceAddr(f.podCIDR)
-		if f.fromNode {
-			f.socket = a.lookupSocket(connKey{protocol: protocol, from: f.Src, to: f.Dst})
+		if f.openedByNode {
+			f.proxySocket = a.lookupSocket(connKey{protocol: protocol, from: f.Src, to: f.Dst})
 		}
 
 		// A connection that the previous process opened has no tracked socket. It is recognized by its SNAT instead.
-		hasProxySource := f.fromNode && f.ReplyDst.Addr() == proxy
-		if f.socket != nil || hasProxySource {
+		hasProxySource := f.openedByNode && f.ReplyDst.Addr() == proxy
+		if f.proxySocket != nil || hasProxySource {
 			f.from = proxy
-			f.fromNode = false
+			f.openedByNode = false
 			proxies[connKey{protocol: protocol, from: f.ReplyDst, to: f.ReplySrc}] = proxy
 		}
 	}
@@ -153,6 +153,6 @@ func (f flow) allowedBy(plan *policy.Plan) bool {
 	}
 
 	// A node may always reach its own pods. The Ingress proxy's node checks the proxy's connections to all pods.
-	ingressApplies := (f.podCIDR.Contains(to) && !f.fromNode) || (byProxy && plan.HasPod(to))
+	ingressApplies := (f.podCIDR.Contains(to) && !f.openedByNode) || (byProxy && plan.HasPod(to))
 	return !ingressApplies || plan.Allows(netpol.Ingress, to, f.from, protocol, f.to.Port())
 }

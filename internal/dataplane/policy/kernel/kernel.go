@@ -52,7 +52,7 @@ type Applier struct {
 	plan              *policy.Plan                // nil if there are no policies, or if the kernel may differ
 	inSync            bool                        // the kernel matches the plan, or has no table and needs none
 	needsConnReset    bool                        // open connections may have become forbidden
-	comparedAt        time.Time                   // when the kernel's elements last matched the plan
+	lastComparedAt    time.Time                   // when the kernel's elements last matched the plan
 }
 
 // Open connects to each node's netlink. It changes nothing, so the tables of a previous process stay active until the
@@ -77,8 +77,8 @@ func Open(cfg Config) (*Applier, error) {
 
 		// In an IPv4-only cluster, pods could bypass policies by reaching the node over link-local IPv6.
 		ipv4Only := len(n.Families) == 1 && n.Families[0].ClusterDNS.Is4()
-		needsIPv6Fence := ipv4Only && !cfg.Audit && netns.HasIPv6()
-		a.nodes = append(a.nodes, &node{Node: n, conn: conn, audit: cfg.Audit, needsIPv6Fence: needsIPv6Fence})
+		blocksIPv6FromPods := ipv4Only && !cfg.Audit && netns.HasIPv6()
+		a.nodes = append(a.nodes, &node{Node: n, conn: conn, auditOnly: cfg.Audit, blocksIPv6FromPods: blocksIPv6FromPods})
 	}
 	return a, nil
 }
@@ -253,7 +253,7 @@ func (a *Applier) rebuild() error {
 	a.plan = plan
 	a.inSync = true
 	a.needsConnReset = true
-	a.comparedAt = time.Now()
+	a.lastComparedAt = time.Now()
 	return nil
 }
 
@@ -351,8 +351,8 @@ func (a *Applier) Reconcile() error {
 		waitForInFlightPackets()
 		err = catchPanic(func() error { return a.applySteps(a.plan.Reap()) })
 	}
-	if err == nil && time.Since(a.comparedAt) > compareInterval {
-		a.comparedAt = time.Now()
+	if err == nil && time.Since(a.lastComparedAt) > compareInterval {
+		a.lastComparedAt = time.Now()
 		err = a.forEachNode(func(n *node) error { return n.compareWithPlan(a.plan) })
 	}
 	return a.rebuildOnError(err)
@@ -372,7 +372,7 @@ func (a *Applier) Diff() map[string]string {
 	for _, n := range a.nodes {
 		if err := n.compareWithPlan(a.plan); err != nil {
 			diffs[n.Name] = err.Error()
-			a.comparedAt = time.Time{}
+			a.lastComparedAt = time.Time{}
 		}
 	}
 	return diffs

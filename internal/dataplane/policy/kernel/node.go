@@ -27,21 +27,21 @@ type Node struct {
 // node writes the tables of one node.
 type node struct {
 	Node
-	conn           *nfnl.Conn
-	audit          bool
-	needsIPv6Fence bool   // see tableLayout.isFence
-	tableName      string // the table in use; empty if there is none
-	generation     uint32 // the ruleset generation at the last checkRules
+	conn               *nfnl.Conn
+	auditOnly          bool
+	blocksIPv6FromPods bool   // see tableLayout.dropsPodToNodeOnly
+	tableName          string // the table in use; empty if there is none
+	generation         uint32 // the ruleset generation at the last checkRules
 }
 
 // tableLayouts returns the layout of the table in use for each IP family, followed by the IPv6 fence if one is needed.
 func (n *node) tableLayouts() (layouts []tableLayout) {
 	for _, f := range n.Families {
-		layouts = append(layouts, tableLayout{Family: f, name: n.tableName, audit: n.audit})
+		layouts = append(layouts, tableLayout{Family: f, name: n.tableName, auditOnly: n.auditOnly})
 	}
-	if n.needsIPv6Fence {
+	if n.blocksIPv6FromPods {
 		ipv6 := Family{ClusterDNS: netip.IPv6Unspecified()}
-		layouts = append(layouts, tableLayout{Family: ipv6, name: n.tableName, isFence: true})
+		layouts = append(layouts, tableLayout{Family: ipv6, name: n.tableName, dropsPodToNodeOnly: true})
 	}
 	return layouts
 }
@@ -78,7 +78,7 @@ func (n *node) prepareTable(plan *policy.Plan) error {
 
 		// The filtering base chains stay empty until activateTable.
 		for _, c := range chains {
-			if !c.isFilterBase() {
+			if !c.isFilterBaseChain() {
 				c.addRules(b)
 			}
 		}
@@ -95,7 +95,7 @@ func (n *node) activateTable() error {
 	b := nfnl.NewBatch()
 	for _, l := range n.tableLayouts() {
 		for _, c := range l.buildChains() {
-			if c.isFilterBase() {
+			if c.isFilterBaseChain() {
 				c.addRules(b)
 			}
 		}
@@ -129,7 +129,7 @@ func (n *node) deactivateTables(tables []nfnl.Table) error {
 			return err
 		}
 		for _, c := range chains {
-			if (chain{Chain: c}).isFilterBase() {
+			if (chain{Chain: c}).isFilterBaseChain() {
 				b.FlushChain(c.Family, c.Table, c.Name)
 			}
 		}
@@ -167,7 +167,7 @@ func (n *node) applyStep(step policy.Step) error {
 func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
 		otherFamily := e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()
-		if l.isFence || otherFamily {
+		if l.dropsPodToNodeOnly || otherFamily {
 			return
 		}
 
@@ -184,7 +184,7 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 		case policy.SetPod:
 			subjects := slices.Concat(value, nfnl.NativeU32(e.Value[1]))
 			if yield(set, nfnl.Element{Key: addr, Data: subjects}) {
-				yield(setSelf, nfnl.Element{Key: slices.Concat(addr, addr)})
+				yield(podToItselfSet, nfnl.Element{Key: slices.Concat(addr, addr)})
 			}
 		case policy.SetPeer:
 			prefixLen := nfnl.NativeU32(uint32(e.Addrs.Bits()))

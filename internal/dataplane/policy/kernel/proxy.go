@@ -27,9 +27,9 @@ const (
 // ProxyConnTracker dials backends for the Ingress proxies and tracks those connections. Without tracking, a connection
 // opened before the first policy would look like any other connection from its node. The zero value is ready to use.
 type ProxyConnTracker struct {
-	mu              sync.Mutex
-	sockets         map[connKey]socket
-	openAtLastPrune int // size of sockets after closed ones were last removed
+	mu                    sync.Mutex
+	sockets               map[connKey]socket
+	socketCountAfterPrune int // size of sockets after closed ones were last removed
 }
 
 // connKey identifies a connection.
@@ -92,9 +92,9 @@ func (p *ProxyConnTracker) trackConn(c net.Conn) {
 	}
 
 	p.sockets[key] = c.(socket)
-	if len(p.sockets) > 2*p.openAtLastPrune+64 {
+	if len(p.sockets) > 2*p.socketCountAfterPrune+64 {
 		maps.DeleteFunc(p.sockets, func(_ connKey, s socket) bool { return !isOpen(s) })
-		p.openAtLastPrune = len(p.sockets)
+		p.socketCountAfterPrune = len(p.sockets)
 	}
 }
 

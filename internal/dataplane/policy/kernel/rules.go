@@ -28,15 +28,15 @@ const (
 )
 
 const (
-	setSelf          = "self" // pairs of each pod address with itself
-	chainForward     = "forward"
-	chainStray       = "stray" // packets that neither belong to a connection nor open one
-	chainRejectStray = "end"
+	podToItselfSet       = "self" // pairs of each pod address with itself
+	chainForward         = "forward"
+	chainMidstream       = "stray" // packets that neither belong to a connection nor open one
+	chainRejectMidstream = "end"
 )
 
-// deniedName returns the name of the chain that handles denied packets in direction d. The set that records them has
+// denialChainName returns the name of the chain that handles denied packets in direction d. The set that records them has
 // the same name.
-func deniedName(d netpol.Direction) string { return string(d) + "-denied" }
+func denialChainName(d netpol.Direction) string { return string(d) + "-denied" }
 
 // Family holds a node's addresses for one IP family.
 type Family struct {
@@ -52,11 +52,11 @@ type Family struct {
 // the class lookup, so it has a zero word in the middle.
 type tableLayout struct {
 	Family
-	name  string
-	audit bool
-	// isFence marks a table that only drops traffic from pods to the node, in an IP family that the cluster does not
+	name      string
+	auditOnly bool
+	// dropsPodToNodeOnly marks a table that only drops traffic from pods to the node, in an IP family that the cluster does not
 	// use. Pods could otherwise reach the node at its link-local address.
-	isFence bool
+	dropsPodToNodeOnly bool
 }
 
 type exprs = []nfnl.Expr
@@ -89,7 +89,7 @@ func (l tableLayout) loadAddr(field addrField, register int) nfnl.Expr {
 
 // buildSets returns the definitions of the table's sets and maps, without elements.
 func (l tableLayout) buildSets() []nfnl.Set {
-	if l.isFence {
+	if l.dropsPodToNodeOnly {
 		return nil
 	}
 
@@ -116,13 +116,13 @@ func (l tableLayout) buildSets() []nfnl.Set {
 		{Name: string(policy.SetGrant), Flags: nfnl.Map, KeyType: threeWords, KeyLen: 12, DataType: twoWords, DataLen: 8},
 		{Name: string(policy.SetPort), KeyType: portKeyType, KeyLen: 12},
 		{Name: string(policy.SetPortPage), KeyType: portKeyType, KeyLen: 12},
-		{Name: setSelf, KeyType: nfnl.Concat(addrType, addrType), KeyLen: 2 * addrLen},
+		{Name: podToItselfSet, KeyType: nfnl.Concat(addrType, addrType), KeyLen: 2 * addrLen},
 	}
 
 	// The rules record denied connections in one set for each direction.
 	for _, d := range netpol.Directions() {
 		sets = append(sets, nfnl.Set{
-			Name:             deniedName(d),
+			Name:             denialChainName(d),
 			Flags:            nfnl.Dynamic | nfnl.Timeout,
 			Size:             MaxDenials,
 			KeyType:          nfnl.Concat(addrType, addrType, nfnl.TypeProto, nfnl.TypePort),
@@ -144,8 +144,8 @@ type chain struct {
 	rules []exprs
 }
 
-// isFilterBase reports whether c is a base chain of type filter. While these chains are empty, the table drops nothing.
-func (c chain) isFilterBase() bool { return c.Type == "filter" }
+// isFilterBaseChain reports whether c is a base chain of type filter. While these chains are empty, the table drops nothing.
+func (c chain) isFilterBaseChain() bool { return c.Type == "filter" }
 
 func (l tableLayout) newChain(name string, rules ...exprs) chain {
 	return chain{Chain: nfnl.Chain{Family: l.nftFamily(), Table: l.name, Name: name}, rules: rules}
@@ -197,7 +197,7 @@ func matchPodInterface(d netpol.Direction) exprs {
 
 // buildChains returns all chains of the table. Packets are checked after DNAT and before SNAT.
 func (l tableLayout) buildChains() []chain {
-	if l.isFence {
+	if l.dropsPodToNodeOnly {
 		dropFromPods := slices.Concat(matchPodInterface(netpol.Egress), verdictExprs(nfnl.Drop, ""))
 		return []chain{l.newChain("input", dropFromPods).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
@@ -205,7 +205,7 @@ func (l tableLayout) buildChains() []chain {
 	// The forward and input chains first accept known connections, and reject packets of forgotten ones.
 	accept := verdictExprs(nfnl.Accept, "")
 	acceptEstablished := slices.Concat(matchCtState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
-	preamble := append([]exprs{acceptEstablished}, l.strayRules()...)
+	preamble := append([]exprs{acceptEstablished}, l.midstreamPacketRules()...)
 	jumpToPolicy := func(d netpol.Direction) exprs {
 		return slices.Concat(matchPodInterface(d), verdictExprs(nfnl.Jump, string(d)))
 	}
@@ -248,15 +248,15 @@ func (l tableLayout) buildChains() []chain {
 	return slices.Concat(
 		l.directionChains(netpol.Egress),
 		l.directionChains(netpol.Ingress),
-		l.strayChains(),
+		l.midstreamPacketChains(),
 		[]chain{forward, input, dns, proxySource, proxy},
 	)
 }
 
-// strayRules returns the rules that catch packets from the middle of a connection that conntrack has forgotten. Without
+// midstreamPacketRules returns the rules that catch packets from the middle of a connection that conntrack has forgotten. Without
 // them, such a connection would resume as a new one in the opposite direction as soon as its server sends a packet.
-func (l tableLayout) strayRules() []exprs {
-	if l.audit {
+func (l tableLayout) midstreamPacketRules() []exprs {
+	if l.auditOnly {
 		return nil
 	}
 
@@ -270,19 +270,19 @@ func (l tableLayout) strayRules() []exprs {
 	byteAt := func(offset uint32) nfnl.Expr { return nfnl.Payload(nfnl.TransportHeader, offset, 1, nfnl.R(0)) }
 	notSYN := matchMasked(byteAt(tcpFlagsOffset), []byte{tcpSYN | tcpACK}, nfnl.NotEqual, []byte{tcpSYN})
 	notInit := matchValue(byteAt(sctpChunkOffset), nfnl.NotEqual, []byte{sctpInit})
-	stray := verdictExprs(nfnl.Jump, chainStray)
+	jumpToMidstream := verdictExprs(nfnl.Jump, chainMidstream)
 
 	// A packet is stray if conntrack does not consider it new, or if it is not the first packet of a handshake.
 	return []exprs{
-		slices.Concat(matchCtState(^uint32(nfnl.CtStateNew)), stray),
-		slices.Concat(matchProtocol(unix.IPPROTO_TCP), notSYN, stray),
-		slices.Concat(matchProtocol(unix.IPPROTO_SCTP), notInit, stray),
+		slices.Concat(matchCtState(^uint32(nfnl.CtStateNew)), jumpToMidstream),
+		slices.Concat(matchProtocol(unix.IPPROTO_TCP), notSYN, jumpToMidstream),
+		slices.Concat(matchProtocol(unix.IPPROTO_SCTP), notInit, jumpToMidstream),
 	}
 }
 
-// strayChains returns the chains that reject stray packets to or from isolated pods. A TCP sender gets an immediate
+// midstreamPacketChains returns the chains that reject stray packets to or from isolated pods. A TCP sender gets an immediate
 // reset, as it would from the other end.
-func (l tableLayout) strayChains() []chain {
+func (l tableLayout) midstreamPacketChains() []chain {
 	var isolated []exprs
 	for _, d := range netpol.Directions() {
 		isolated = append(isolated, slices.Concat(
@@ -290,14 +290,14 @@ func (l tableLayout) strayChains() []chain {
 			l.loadSubjects(d),
 			// The pod counts as isolated if either of its two subject IDs is not zero.
 			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))},
-			verdictExprs(nfnl.Goto, chainRejectStray),
+			verdictExprs(nfnl.Goto, chainRejectMidstream),
 		))
 	}
 
 	resetTCP := slices.Concat(matchProtocol(unix.IPPROTO_TCP), matchCtState(nfnl.CtStateNew), exprs{nfnl.RejectReset()})
 	return []chain{
-		l.newChain(chainStray, isolated...),
-		l.newChain(chainRejectStray, resetTCP, verdictExprs(nfnl.Drop, "")),
+		l.newChain(chainMidstream, isolated...),
+		l.newChain(chainRejectMidstream, resetTCP, verdictExprs(nfnl.Drop, "")),
 	}
 }
 
@@ -323,7 +323,7 @@ func (l tableLayout) directionChains(d netpol.Direction) []chain {
 	retry := string(d) + "-again"
 	return slices.Concat(
 		l.policyChains(d, string(d), retry),
-		l.policyChains(d, retry, deniedName(d)),
+		l.policyChains(d, retry, denialChainName(d)),
 		[]chain{l.denialChain(d)},
 	)
 }
@@ -402,8 +402,8 @@ func loadDestinationPort(to nfnl.Reg) nfnl.Expr { return nfnl.Payload(nfnl.Trans
 // from a pod to itself, even through a Service, because no policy can forbid that.
 func (l tableLayout) denialChain(d netpol.Direction) chain {
 	loadAddrs := exprs{l.loadAddr(srcAddr, 0), l.loadAddr(dstAddr, l.addrWords())}
-	allowSelf := slices.Concat(loadAddrs, exprs{nfnl.Lookup(setSelf, nfnl.R(0))}, verdictExprs(nfnl.Return, ""))
-	c := l.newChain(deniedName(d), allowSelf)
+	allowSelf := slices.Concat(loadAddrs, exprs{nfnl.Lookup(podToItselfSet, nfnl.R(0))}, verdictExprs(nfnl.Return, ""))
+	c := l.newChain(denialChainName(d), allowSelf)
 
 	// Record each denied connection in a set, keyed by source, destination, protocol and port. ICMP gets port 0.
 	portReg := nfnl.R(2*l.addrWords() + 1)
@@ -413,12 +413,12 @@ func (l tableLayout) denialChain(d netpol.Direction) chain {
 		if p == l.icmpProtocol() {
 			loadPort = nfnl.Immediate(portReg, nfnl.NativeU32(0))
 		}
-		record := exprs{nfnl.Meta(nfnl.MetaL4Proto, portReg-1), loadPort, nfnl.CountInSet(deniedName(d), nfnl.R(0))}
+		record := exprs{nfnl.Meta(nfnl.MetaL4Proto, portReg-1), loadPort, nfnl.CountInSet(denialChainName(d), nfnl.R(0))}
 		c.rules = append(c.rules, slices.Concat(isNew, matchProtocol(p), loadAddrs, record))
 	}
 
 	c.rules = append(c.rules, append(isNew, nfnl.Counter()))
-	if !l.audit {
+	if !l.auditOnly {
 		c.rules = append(c.rules, verdictExprs(nfnl.Drop, ""))
 	}
 	return c
