@@ -21,9 +21,9 @@ type AmendFunc func(*explain.Result)
 // tracedCall is a configured call with its diagnosis.
 type tracedCall struct {
 	*check.Call
-	finding      model.Finding
-	advice       []string
-	isSuspicious bool // report the finding as doubtful, not as a note
+	finding         model.Finding
+	advice          []string
+	isLikelyMistake bool // report the finding as doubtful, not as a note
 }
 
 // AddToReport traces the calls of the workloads in a namespace, and adds the calls and their findings to report. An
@@ -49,7 +49,7 @@ func AddToReport(w explain.World, namespace string, amend AmendFunc, report *che
 	}
 
 	for _, key := range order {
-		reportSetting(callsBySetting[key], report)
+		reportCallsOfSetting(callsBySetting[key], report)
 	}
 
 	if t.SearchBudgetExhausted() {
@@ -75,10 +75,10 @@ func settingKeyOf(c *check.Call) settingKey {
 	return key
 }
 
-// reportSetting adds the findings for calls that share one setting. If all workloads fail in the same way, it reports
+// reportCallsOfSetting adds the findings for calls that share one setting. If all workloads fail in the same way, it reports
 // their ConfigMap once. If NetworkPolicies block only some workloads, these probably do not use the setting, so they
 // only get a note.
-func reportSetting(calls []tracedCall, report *check.Report) {
+func reportCallsOfSetting(calls []tracedCall, report *check.Report) {
 	anyDelivered := slices.ContainsFunc(calls, func(call tracedCall) bool { return call.Verdict == explain.Delivered })
 	first := calls[0].finding
 	allFailAlike := len(calls) > 1 && !slices.ContainsFunc(calls, func(call tracedCall) bool {
@@ -111,7 +111,7 @@ func reportSetting(calls []tracedCall, report *check.Report) {
 				len(calls), call.To, call.finding.Text)
 		}
 
-		if !call.isSuspicious || (anyDelivered && entry.Code == model.PolicyBlocks) {
+		if !call.isLikelyMistake || (anyDelivered && entry.Code == model.PolicyBlocks) {
 			entry.Severity = check.Note
 			report.Notes = append(report.Notes, entry)
 		} else {

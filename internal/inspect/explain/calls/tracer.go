@@ -16,7 +16,7 @@ import (
 
 type tracer struct {
 	trace.Tracer
-	amend AmendFunc
+	amendResult AmendFunc
 }
 
 // traceWorkload traces the calls of one workload. If the workload cannot use DNS at all, that is reported only for the
@@ -67,8 +67,8 @@ func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 	return calls
 }
 
-// maxPorts limits how many Service ports are tried for a call that has no port.
-const maxPorts = 8
+// maxPortsTried limits how many Service ports are tried for a call that has no port.
+const maxPortsTried = 8
 
 // traceCall explains one call from a pod. ok is false if the setting turns out not to be an address, or cannot be
 // evaluated.
@@ -93,7 +93,7 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 	svc := t.Snapshot.Service(explain.ParseObjectName(result.Service))
 	// The call has no port, so try the Service's ports by name until one works.
 	if call.Port == 0 && svc != nil {
-		for _, p := range svc.Ports[:min(len(svc.Ports), maxPorts)] {
+		for _, p := range svc.Ports[:min(len(svc.Ports), maxPortsTried)] {
 			to.Port = cmp.Or(p.Name, to.Port)
 			if result.Fails() && !svc.Headless {
 				result, err = t.Trace(from, to)
@@ -104,8 +104,8 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 	if err != nil { // the destination is in an unreadable namespace, which the report already mentions
 		return result, false
 	}
-	if t.amend != nil {
-		t.amend(&result)
+	if t.amendResult != nil {
+		t.amendResult(&result)
 	}
 
 	// A setting that was only guessed to be an address counts if it leads into the cluster, or if it has a port and
@@ -145,18 +145,18 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 	case model.NameMistaken:
 		// A setting that holds the workload's own name is usually its identity, not a destination.
 		first, _, _ := strings.Cut(call.Host, ".")
-		traced.isSuspicious = first != traced.Name
+		traced.isLikelyMistake = first != traced.Name
 	case model.DNSUnused, model.PortMissing, model.PolicyMismatch, model.NamespaceLabelMissing,
 		model.SourceDenied, model.SettingIgnored:
-		traced.isSuspicious = true
+		traced.isLikelyMistake = true
 	case model.PolicyBlocks, model.PolicyBlocksDNS:
 		// A workload's own address and external addresses are often only displayed, and never called.
-		traced.isSuspicious = !callsItself && !leavesCluster
+		traced.isLikelyMistake = !callsItself && !leavesCluster
 		if !result.Fails() {
 			return
 		}
 	case model.PortClosed, model.PortUndeclared: // pods need not declare the ports that their headless Service has
-		traced.isSuspicious = svc != nil || result.Fails()
+		traced.isLikelyMistake = svc != nil || result.Fails()
 		if svc != nil && hasBackendOnPort(svc, call.Port) {
 			return
 		}

@@ -21,15 +21,15 @@ type Cluster struct {
 	// as the symptoms of pods, and does not resolve names outside the cluster.
 	BulkMode bool
 
-	announcePlan     *announce.Plan
-	routePlansByNode map[string]*route.Plan
-	routesByGateway  map[model.ObjectName][]*model.Route // keyed by the Gateway that a parentRef refers to
-	allocProblems    map[model.ServiceName]model.Finding
-	addresses        *addressIndex
-	backendsByAddr   map[netip.Addr]*model.Backend
-	podsByService    map[*model.Service]podSelection
-	endpoints        map[*model.Service]Endpoints
-	searchedObjects  int // objects examined so far by searches for similar objects
+	announcePlan                *announce.Plan
+	routePlansByNode            map[string]*route.Plan
+	routesByGateway             map[model.ObjectName][]*model.Route // keyed by the Gateway that a parentRef refers to
+	allocationProblemsByService map[model.ServiceName]model.Finding
+	addresses                   *addressIndex
+	backendsByAddr              map[netip.Addr]*model.Backend
+	podsByService               map[*model.Service]podSelection
+	endpoints                   map[*model.Service]Endpoints
+	searchedObjects             int // objects examined so far by searches for similar objects
 }
 
 // New returns a Cluster for w. It fills in the default cluster domain, and replaces missing sources with no-ops.

@@ -13,8 +13,8 @@ import (
 	"minato/internal/text/typo"
 )
 
-// diagnosis finds out why a Service has no endpoint for a connection, and what to change.
-type diagnosis struct {
+// noBackendsCheck finds out why a Service has no endpoint for a connection, and what to change.
+type noBackendsCheck struct {
 	*Cluster
 	svc       *model.Service
 	frontend  *model.Frontend // limits the advice to this frontend's port; nil means all ports
@@ -28,7 +28,7 @@ type diagnosis struct {
 func (c *Cluster) DiagnoseNoBackends(
 	s *model.Service, f *model.Frontend, e Endpoints, r *explain.Result,
 ) (finding model.Finding) {
-	d := diagnosis{Cluster: c, svc: s, frontend: f, endpoints: e, result: r, rootCause: &finding}
+	d := noBackendsCheck{Cluster: c, svc: s, frontend: f, endpoints: e, result: r, rootCause: &finding}
 	d.run()
 
 	finding.Code = model.NoEndpoints
@@ -37,24 +37,24 @@ func (c *Cluster) DiagnoseNoBackends(
 }
 
 // setRootCause records a cause and its fix, unless a root cause is already recorded.
-func (d diagnosis) setRootCause(cause, fix string) {
+func (d noBackendsCheck) setRootCause(cause, fix string) {
 	*d.rootCause = cmp.Or(*d.rootCause, model.Finding{Text: cause, Fix: fix})
 }
 
-// adviseFix calls setRootCause, and adds the cause and the fix, joined by separator, to the advice.
-func (d diagnosis) adviseFix(cause, separator, fix string) {
+// reportCauseAndFix calls setRootCause, and adds the cause and the fix, joined by separator, to the advice.
+func (d noBackendsCheck) reportCauseAndFix(cause, separator, fix string) {
 	d.setRootCause(cause, fix)
 	d.result.Advise("%s%s%s", cause, separator, fix)
 }
 
-// adviseCause calls setRootCause, and adds only the cause to the advice.
-func (d diagnosis) adviseCause(cause, fix string) {
+// reportCause calls setRootCause, and adds only the cause to the advice.
+func (d noBackendsCheck) reportCause(cause, fix string) {
 	d.setRootCause(cause, fix)
 	d.result.Advise("%s", cause)
 }
 
 // run checks the possible causes in order: mismatched ports, unready endpoints, then the selector.
-func (d diagnosis) run() {
+func (d noBackendsCheck) run() {
 	if d.svc.GatewayUID != "" { // minato writes its endpoints
 		d.result.Advise("%s", d.KubectlAdvice(
 			"`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready "+
@@ -66,7 +66,7 @@ func (d diagnosis) run() {
 	backends := slices.Collect(d.svc.AllBackends())
 	matching := slices.Clone(backends)
 	for _, c := range portMismatches(d.frontend) {
-		remaining := slices.DeleteFunc(slices.Clone(matching), c.differs)
+		remaining := slices.DeleteFunc(slices.Clone(matching), c.appliesTo)
 		if len(matching) > 0 && len(remaining) == 0 {
 			d.reportPortMismatch(c.advice, matching)
 			return
@@ -77,10 +77,10 @@ func (d diagnosis) run() {
 	// Any endpoints that are left have the right port, so they must be unready.
 	switch {
 	case len(matching) > 0 && d.svc.Selector == "":
-		d.adviseFix("its endpoints are not ready", "; ", "change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
+		d.reportCauseAndFix("its endpoints are not ready", "; ", "change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
 	case len(matching) > 0:
 		d.reportUnreadyPods(d.SelectedPods(d.svc))
-		d.adviseFix("its pods are not ready", "; ", d.describePodsAdvice())
+		d.reportCauseAndFix("its pods are not ready", "; ", d.kubectlDescribeAdvice())
 	case d.svc.Selector == "":
 		d.diagnoseWithoutSelector()
 	default:
@@ -88,18 +88,18 @@ func (d diagnosis) run() {
 	}
 }
 
-func (d diagnosis) describePodsAdvice() string {
+func (d noBackendsCheck) kubectlDescribeAdvice() string {
 	return fmt.Sprintf("run `kubectl -n %s describe pods -l %s` to see why", d.svc.Name.Namespace, d.svc.Selector)
 }
 
 // portMismatch is one reason why an endpoint may not match a port of its Service.
 type portMismatch struct {
-	differs func(*model.Backend) bool
-	advice  mismatchAdvice
+	appliesTo func(*model.Backend) bool
+	advice    mismatchAdvice
 }
 
 // mismatchAdvice describes the mismatch of endpoint b in the named EndpointSlice. The results are the arguments of
-// adviseFix.
+// reportCauseAndFix.
 type mismatchAdvice func(b *model.Backend, slice string) (cause, separator, fix string)
 
 // portMismatches returns the ways in which an endpoint can differ from frontend f, in the order in which users should
@@ -110,7 +110,7 @@ func portMismatches(f *model.Frontend) []portMismatch {
 	}
 
 	noPort := portMismatch{
-		differs: func(b *model.Backend) bool { return b.Addr.Port() == 0 },
+		appliesTo: func(b *model.Backend) bool { return b.Addr.Port() == 0 },
 		advice: func(_ *model.Backend, slice string) (cause, separator, fix string) {
 			cause = fmt.Sprintf("EndpointSlice %s has no ports, so connections to it have no target", slice)
 			fix = fmt.Sprintf("add `ports: [{name: %q, protocol: %s, port: NUMBER}]`", f.PortName,
@@ -119,7 +119,7 @@ func portMismatches(f *model.Frontend) []portMismatch {
 		},
 	}
 	wrongName := portMismatch{
-		differs: func(b *model.Backend) bool { return b.PortName != f.PortName },
+		appliesTo: func(b *model.Backend) bool { return b.PortName != f.PortName },
 		advice: func(b *model.Backend, slice string) (cause, separator, fix string) {
 			cause = fmt.Sprintf("the port of EndpointSlice %s is named %q, and that of the Service %q",
 				slice, b.PortName, f.PortName)
@@ -127,7 +127,7 @@ func portMismatches(f *model.Frontend) []portMismatch {
 		},
 	}
 	wrongProtocol := portMismatch{
-		differs: func(b *model.Backend) bool { return b.Protocol != f.Protocol },
+		appliesTo: func(b *model.Backend) bool { return b.Protocol != f.Protocol },
 		advice: func(b *model.Backend, slice string) (cause, separator, fix string) {
 			cause = fmt.Sprintf("port %q of EndpointSlice %s is for %s, and that of the Service for %s", b.PortName, slice,
 				strings.ToUpper(b.Protocol.String()), strings.ToUpper(f.Protocol.String()))
@@ -135,7 +135,7 @@ func portMismatches(f *model.Frontend) []portMismatch {
 		},
 	}
 	wrongFamily := portMismatch{
-		differs: func(b *model.Backend) bool { return f.Addr.IsValid() && b.Addr.Addr().Is6() != f.Addr.Addr().Is6() },
+		appliesTo: func(b *model.Backend) bool { return f.Addr.IsValid() && b.Addr.Addr().Is6() != f.Addr.Addr().Is6() },
 		advice: func(*model.Backend, string) (cause, separator, fix string) {
 			cause = "its endpoints have another IP family, and nothing translates between the two"
 			return cause, "; ", "create an EndpointSlice with addressType " + explain.FamilyName(f.Addr.Addr())
@@ -146,18 +146,18 @@ func portMismatches(f *model.Frontend) []portMismatch {
 }
 
 // reportPortMismatch advises what to change in each EndpointSlice, or in the pods if the Service has a selector.
-func (d diagnosis) reportPortMismatch(advice mismatchAdvice, backends []*model.Backend) {
+func (d noBackendsCheck) reportPortMismatch(advice mismatchAdvice, backends []*model.Backend) {
 	sameFamily := func(b *model.Backend) bool { return b.Addr.Addr().Is6() == d.frontend.Addr.Addr().Is6() }
 	// No endpoint has the frontend's IP family, so the Service's targetPort is not the problem.
 	if d.svc.Selector != "" && d.frontend.Addr.IsValid() && !slices.ContainsFunc(backends, sameFamily) {
-		d.adviseFix(advice(backends[0], d.endpoints[backends[0]]))
+		d.reportCauseAndFix(advice(backends[0], d.endpoints[backends[0]]))
 		return
 	}
 
 	// With a selector, a controller writes the EndpointSlices, so the fix is in the targetPort or the pods.
 	if d.svc.Selector != "" {
 		if !d.reportUnknownTargetPort() {
-			d.adviseFix(fmt.Sprintf("its endpoints have ports named %s, and none for port %q",
+			d.reportCauseAndFix(fmt.Sprintf("its endpoints have ports named %s, and none for port %q",
 				formatPortNames(d.svc), d.result.Port), ": ",
 				"its targetPort must be one that containers of the pods have")
 		}
@@ -168,14 +168,14 @@ func (d diagnosis) reportPortMismatch(advice mismatchAdvice, backends []*model.B
 	for _, b := range backends {
 		if slice := d.endpoints[b]; !reportedSlices[slice] && len(reportedSlices) < explain.MaxAdvice {
 			reportedSlices[slice] = true
-			d.adviseFix(advice(b, slice))
+			d.reportCauseAndFix(advice(b, slice))
 		}
 	}
 }
 
 // diagnoseWithoutSelector finds out why a Service without a selector has no endpoints. If the Service has no
 // EndpointSlice, it looks for slices that were probably meant for it.
-func (d diagnosis) diagnoseWithoutSelector() {
+func (d noBackendsCheck) diagnoseWithoutSelector() {
 	if len(d.svc.Slices) > 0 || len(d.svc.Findings) > 0 {
 		d.setRootCause(cmp.Or(cmp.Or(d.svc.Findings.Texts()...), "its EndpointSlices have no usable endpoint"),
 			"correct the EndpointSlices of Service "+d.svc.Name.String())
@@ -198,7 +198,7 @@ func (d diagnosis) diagnoseWithoutSelector() {
 
 // reportMislabeledSlices reports EndpointSlices that belong to no existing Service, and whose name or service-name
 // label resembles the name of this Service.
-func (d diagnosis) reportMislabeledSlices() {
+func (d noBackendsCheck) reportMislabeledSlices() {
 	svcName := d.svc.Name.Name
 	labels := d.Pods.SliceOwners(d.svc.Name.Namespace)
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
@@ -210,10 +210,10 @@ func (d diagnosis) reportMislabeledSlices() {
 		}
 
 		if label == "" {
-			d.adviseFix(fmt.Sprintf("EndpointSlice %s has no label kubernetes.io/service-name", name), ": ",
+			d.reportCauseAndFix(fmt.Sprintf("EndpointSlice %s has no label kubernetes.io/service-name", name), ": ",
 				fmt.Sprintf("if it is meant for this Service, add `kubernetes.io/service-name: %s`", svcName))
 		} else {
-			d.adviseFix(fmt.Sprintf("the label kubernetes.io/service-name of EndpointSlice %s is %q", name, label), ": ",
+			d.reportCauseAndFix(fmt.Sprintf("the label kubernetes.io/service-name of EndpointSlice %s is %q", name, label), ": ",
 				fmt.Sprintf("if it is meant for this Service, change it to %q", svcName))
 		}
 	}
@@ -229,14 +229,14 @@ func formatPortNames(s *model.Service) string {
 }
 
 // diagnoseSelector finds out why the selector of the Service yields no endpoints.
-func (d diagnosis) diagnoseSelector() {
+func (d noBackendsCheck) diagnoseSelector() {
 	var selected []model.Pod
 	known := false
 	if d.Pods != nil {
 		selected, known = d.Pods.SelectedPods(d.svc.Name.Namespace, d.svc.Selector)
 	}
 	if !known {
-		d.adviseFix("no pod matches its selector", ": ",
+		d.reportCauseAndFix("no pod matches its selector", ": ",
 			fmt.Sprintf("compare `kubectl -n %s get pods --show-labels` with %s", d.svc.Name.Namespace, d.svc.Selector))
 		return
 	}
@@ -251,7 +251,7 @@ func (d diagnosis) diagnoseSelector() {
 
 	// No pod of this namespace matches. Look in other namespaces, and then for pods with similar labels.
 	if pods := d.Pods.PodsMatching(d.svc.Selector); len(pods) > 0 {
-		d.adviseCause(fmt.Sprintf(
+		d.reportCause(fmt.Sprintf(
 			"selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
 				"selects only pods of its own namespace", d.svc.Selector, d.svc.Name.Namespace, plural.Count(len(pods), "pod"),
 			pods[0].Namespace), "put the Service and its pods into the same namespace")
@@ -261,7 +261,7 @@ func (d diagnosis) diagnoseSelector() {
 	unmatched := fmt.Sprintf("selector %s matches no pod", d.svc.Selector)
 	const fix = "start its pods, or change the selector to their labels"
 	if d.SearchBudgetExhausted() {
-		d.adviseCause(unmatched, fix)
+		d.reportCause(unmatched, fix)
 		return
 	}
 
@@ -274,15 +274,15 @@ func (d diagnosis) diagnoseSelector() {
 			d.KubectlAdvice(": `kubectl -n %s get pods --show-labels` lists them", d.svc.Name.Namespace))
 		return
 	}
-	d.adviseFix(unmatched+"; "+strings.Join(nearMisses, ", "), ": ", "change the selector, or the labels")
+	d.reportCauseAndFix(unmatched+"; "+strings.Join(nearMisses, ", "), ": ", "change the selector, or the labels")
 }
 
 // reportWorkloadWithoutPods reports a workload that has no pods, but whose pod template matches the selector. It
 // returns false if there is none.
-func (d diagnosis) reportWorkloadWithoutPods() bool {
+func (d noBackendsCheck) reportWorkloadWithoutPods() bool {
 	for _, p := range d.Workloads.PlaceholderPods(d.svc.Name.Namespace) {
 		if p.Matches(d.svc.Selector) {
-			d.adviseCause(fmt.Sprintf("selector %s is for %s, which has no pod: %s", d.svc.Selector, p.Owner, p.NotReadyReason),
+			d.reportCause(fmt.Sprintf("selector %s is for %s, which has no pod: %s", d.svc.Selector, p.Owner, p.NotReadyReason),
 				"get "+p.Owner+" to run a pod")
 			return true
 		}
@@ -291,7 +291,7 @@ func (d diagnosis) reportWorkloadWithoutPods() bool {
 }
 
 // diagnoseSelectedPods explains why the Service has no endpoint although pods match its selector.
-func (d diagnosis) diagnoseSelectedPods(pods []model.Pod) {
+func (d noBackendsCheck) diagnoseSelectedPods(pods []model.Pod) {
 	phases := map[string]int{}
 	for _, p := range pods {
 		phases[p.Phase]++
@@ -308,8 +308,8 @@ func (d diagnosis) diagnoseSelectedPods(pods []model.Pod) {
 		parts = append(parts, fmt.Sprintf("%d %s", phases[phase], phase))
 	}
 
-	d.adviseFix(fmt.Sprintf("selector %s matches %s (%s), of which none is an endpoint", d.svc.Selector,
-		plural.Count(len(pods), "pod"), strings.Join(parts, ", ")), ": ", d.describePodsAdvice())
+	d.reportCauseAndFix(fmt.Sprintf("selector %s matches %s (%s), of which none is an endpoint", d.svc.Selector,
+		plural.Count(len(pods), "pod"), strings.Join(parts, ", ")), ": ", d.kubectlDescribeAdvice())
 }
 
 // describeNearMisses describes the pods that meet all requirements of a selector but one, such as "2 pods have
@@ -373,7 +373,7 @@ func nearMissLabel(requirements []string, labels map[string]string) string {
 
 // reportUnknownTargetPort reports a named targetPort that no container of the selected pods declares. It returns false
 // if one does, or if the pods are not known.
-func (d diagnosis) reportUnknownTargetPort() bool {
+func (d noBackendsCheck) reportUnknownTargetPort() bool {
 	p := findServicePort(d.svc, d.frontend)
 	if len(d.SelectedPods(d.svc)) == 0 || p == nil || p.TargetPort == "" || explain.ParsePort(p.TargetPort) != 0 {
 		return false
@@ -384,7 +384,7 @@ func (d diagnosis) reportUnknownTargetPort() bool {
 		return false
 	}
 
-	d.adviseCause(fmt.Sprintf("targetPort %q is the name of no %s port of its pods' containers: they have %s",
+	d.reportCause(fmt.Sprintf("targetPort %q is the name of no %s port of its pods' containers: they have %s",
 		p.TargetPort,
 		strings.ToUpper(p.Protocol.String()), explain.FormatContainerPorts(ports)),
 		fmt.Sprintf("set targetPort of Service %s to the name or the number of the container's port", d.svc.Name))
@@ -405,7 +405,7 @@ func findServicePort(s *model.Service, f *model.Frontend) *model.Port {
 }
 
 // containerPorts returns the distinct ports that the containers of a Service's pods declare.
-func (d diagnosis) containerPorts() []model.Port {
+func (d noBackendsCheck) containerPorts() []model.Port {
 	var ports []model.Port
 	for _, p := range d.SelectedPods(d.svc) {
 		for _, c := range p.Ports {

@@ -29,8 +29,8 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 			endpoints[&slice.Backends[i]] = slice.Name
 		}
 
-		reason := unmaintainedReason(s, slice)
-		if reason != "" && !c.writesEndpointsOf(s) {
+		reason := staleSliceReason(s, slice)
+		if reason != "" && !c.minatoWritesEndpointsOf(s) {
 			r.Notef("EndpointSlice %s %s", slice.Name, reason)
 		}
 	}
@@ -39,14 +39,14 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 	return endpoints
 }
 
-// writesEndpointsOf reports whether minato itself maintains the EndpointSlices of s.
-func (c *Cluster) writesEndpointsOf(s *model.Service) bool {
+// minatoWritesEndpointsOf reports whether minato itself maintains the EndpointSlices of s.
+func (c *Cluster) minatoWritesEndpointsOf(s *model.Service) bool {
 	return s.Name == c.ProxyService || s.GatewayUID != "" || c.Snapshot.ClassOfService(s.Name) != ""
 }
 
-// unmaintainedReason says why the endpoints of a slice may be out of date. The result is empty if a controller updates
+// staleSliceReason says why the endpoints of a slice may be out of date. The result is empty if a controller updates
 // them.
-func unmaintainedReason(s *model.Service, sl *model.BackendSlice) string {
+func staleSliceReason(s *model.Service, sl *model.BackendSlice) string {
 	usesSelector := s.Selector != "" && s.Type != model.TypeExternalName
 	switch manager := sl.ManagedBy; {
 	case manager == model.SelectorController && !usesSelector:

@@ -141,12 +141,12 @@ func HasHost(r *model.Route, host string) bool {
 
 // Scores of MatchScore: how well a Gateway matches a destination. A higher score is a better match.
 const (
-	MatchNone     = iota
-	MatchAnyHost  // an attached route accepts every host on the port
-	MatchHostname // a listener or a child route names the host
-	matchListener // as MatchHostname, and a listener exists for the port
-	MatchRoute    // a route for the host is attached to that listener
-	matchRule     // a rule of that route matches
+	MatchNone         = iota
+	MatchAnyHost      // an attached route accepts every host on the port
+	MatchHostname     // a listener or a child route names the host
+	matchListenerPort // as MatchHostname, and a listener exists for the port
+	MatchRoute        // a route for the host is attached to that listener
+	matchRule         // a rule of that route matches
 )
 
 // MatchScore rates how well a Gateway matches a destination. MatchNone is the lowest score.
@@ -169,7 +169,7 @@ func (gw Gateways) MatchScore(g *model.Gateway, to explain.Destination) (score i
 	case l == nil:
 		return MatchHostname
 	case !attached:
-		return matchListener
+		return matchListenerPort
 	case to.URL != nil && l.Valid && gw.RoutePlan("").ExplainGateway(g, l, to.URL, to.IsGRPC()).Rule != nil:
 		return matchRule
 	}

@@ -173,9 +173,9 @@ func passthroughFix(i *model.Ingress) string {
 		"the flag, the annotation ssl-passthrough of Ingress " + i.Name.String() + " has no effect"
 }
 
-// controllerLabels recognizes the Services of well-known Ingress controllers. It maps a substring of an IngressClass's
+// selectorPartByController recognizes the Services of well-known Ingress controllers. It maps a substring of an IngressClass's
 // spec.controller to a substring of the Service's selector.
-var controllerLabels = map[string]string{
+var selectorPartByController = map[string]string{
 	"ingress-nginx": "=ingress-nginx",
 	"nginx.org":     "=nginx-ingress",
 	"traefik":       "=traefik",
@@ -191,7 +191,7 @@ func (in Ingresses) IsControllerService(s *model.Service, i *model.Ingress) bool
 	}
 
 	controller := in.IngressClasses[i.Class].Controller
-	for part, label := range controllerLabels {
+	for part, label := range selectorPartByController {
 		if strings.Contains(controller, part) && s.Type != model.TypeClusterIP && strings.Contains(s.Selector, label) {
 			return true
 		}

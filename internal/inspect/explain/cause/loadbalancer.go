@@ -46,15 +46,15 @@ func (lb LoadBalancers) DiagnosePending(s *model.Service) (reason string, advice
 
 // allocationProblems returns, for each Service, why it gets no address from the pools. The result is cached.
 func (lb LoadBalancers) allocationProblems() map[model.ServiceName]model.Finding {
-	if lb.allocProblems == nil {
-		lb.allocProblems = map[model.ServiceName]model.Finding{}
+	if lb.allocationProblemsByService == nil {
+		lb.allocationProblemsByService = map[model.ServiceName]model.Finding{}
 		if p := ipam.Allocate(lb.Snapshot, nil); p != nil {
 			for _, d := range p.Decisions {
-				lb.allocProblems[d.Service] = d.Problem
+				lb.allocationProblemsByService[d.Service] = d.Problem
 			}
 		}
 	}
-	return lb.allocProblems
+	return lb.allocationProblemsByService
 }
 
 // IsAnnouncedExternally reports whether announcing an address is left to another load balancer, whose choice of node
@@ -132,7 +132,7 @@ func (lb LoadBalancers) diagnoseUnannounced(s *model.Service, a *announce.Announ
 		advice = append(advice, "let the serviceSelectors of a BGPAdvertisement of the pool select the Service")
 	case a.Reason == announce.NoAdvertisement && len(pool.Advertisements) == 0 && len(l.Peers)+len(l.BGPNotes()) > 0:
 		advice = append([]string{fmt.Sprintf("pool %s needs a valid BGPAdvertisement in its namespace, or an "+
-			"L2Advertisement for clients on the LAN", a.Pool)}, bgpNotesOr(l)...)
+			"L2Advertisement for clients on the LAN", a.Pool)}, bgpConfigProblemsOr(l)...)
 	case a.Reason == announce.NoAdvertisement:
 		advice = append(advice, fmt.Sprintf("create an L2Advertisement with `ipAddressPools: [%s]` in the namespace of "+
 			"the pool", a.Pool))
@@ -227,7 +227,7 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 		return reason, []string{"compare the BGPPeer with the router's configuration; `minato status` shows all sessions"}
 	case len(config.Peers) == 0:
 		return fmt.Sprintf("no node advertises %s by BGP, because there is no valid BGPPeer", addr),
-			bgpNotesOr(config, "create a BGPPeer for the router, in the namespace of the pool")
+			bgpConfigProblemsOr(config, "create a BGPPeer for the router, in the namespace of the pool")
 	}
 
 	// There are peers, but every node is excluded from advertising the address.
@@ -241,7 +241,7 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 		advice = []string{"add a BGPPeer with an address of this IP family, or set dualStackAddressFamily in one"}
 	}
 
-	advice = append(advice, bgpNotesOr(config)...)
+	advice = append(advice, bgpConfigProblemsOr(config)...)
 	if s.ExternalTrafficPolicy == model.Local {
 		advice = append(advice, "set externalTrafficPolicy: Cluster, so that nodes without an endpoint advertise it too")
 	}
@@ -250,8 +250,8 @@ func (lb LoadBalancers) DiagnoseUnadvertised(
 		advice
 }
 
-// bgpNotesOr returns the first few problems with the BGP configuration, or fallback if there are none.
-func bgpNotesOr(l *model.LoadBalancing, fallback ...string) []string {
+// bgpConfigProblemsOr returns the first few problems with the BGP configuration, or fallback if there are none.
+func bgpConfigProblemsOr(l *model.LoadBalancing, fallback ...string) []string {
 	if notes := l.BGPNotes(); len(notes) > 0 {
 		return notes[:min(len(notes), explain.MaxAddrs)]
 	}

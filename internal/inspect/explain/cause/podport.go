@@ -30,8 +30,8 @@ func (p PortState) sortedAlternativePorts() []uint16 {
 	return slices.Compact(slices.Sorted(slices.Values(p.alternativePorts)))
 }
 
-// isSuspect reports whether connections to the port are, or may be, refused.
-func (p PortState) isSuspect() bool {
+// mayRefuse reports whether connections to the port are, or may be, refused.
+func (p PortState) mayRefuse() bool {
 	return p.RefusalReason != "" || p.doubtReason != ""
 }
 
@@ -172,14 +172,14 @@ type PortCheck struct {
 	Pods, UnverifiedPods   int
 	SuspectPods            []model.Pod // pods that refuse the connection, or may
 	FirstSuspect           PortState   // the state of SuspectPods[0]
-	healthyOwners          []string    // the owners of the pods that are not suspect
+	healthyWorkloads       []string    // the owners of the pods that are not suspect
 	alternativeServicePort string      // describes a Service port that already targets the alternative port
 }
 
 // Add inspects one more backend pod, records the result, and returns it.
 func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) PortState {
 	state := cluster.InspectPodPort(&p, addr, pc.Protocol)
-	inconclusive := !state.Listening && !state.isSuspect()
+	inconclusive := !state.Listening && !state.mayRefuse()
 	// Without other evidence, check whether the pod's probes point at another port.
 	if inconclusive && pc.Protocol == model.TCP && defaultPortByImage[p.StockImage] != addr.Port() {
 		state = portStateFromProbes(pc.Service, &p, addr.Port())
@@ -190,15 +190,15 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 		pc.UnverifiedPods++
 	}
 
-	if state.isSuspect() {
+	if state.mayRefuse() {
 		pc.SuspectPods = append(pc.SuspectPods, p)
 		if len(pc.SuspectPods) == 1 {
 			pc.FirstSuspect = state
 			pc.Port = addr.Port()
 			pc.alternativeServicePort = pc.findAlternativeServicePort(cluster, &p)
 		}
-	} else if p.Owner != "" && !slices.Contains(pc.healthyOwners, p.Owner) {
-		pc.healthyOwners = append(pc.healthyOwners, p.Owner)
+	} else if p.Owner != "" && !slices.Contains(pc.healthyWorkloads, p.Owner) {
+		pc.healthyWorkloads = append(pc.healthyWorkloads, p.Owner)
 	}
 	return state
 }
@@ -288,7 +288,7 @@ func (pc *PortCheck) Advice() string {
 	switch {
 	case pc.FirstSuspect.LoopbackOnly:
 		return pc.FirstSuspect.BindAddrFix()
-	case slices.Contains(pc.healthyOwners, p.Owner):
+	case slices.Contains(pc.healthyWorkloads, p.Owner):
 		return fmt.Sprintf("other pods of %s listen: read the log of pod %s, and add a readinessProbe, so that such a pod "+
 			"gets no connections", p.Owner, p.Name)
 	case pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.Pods:

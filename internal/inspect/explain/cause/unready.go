@@ -11,7 +11,7 @@ import (
 
 // reportUnreadyPods adds advice on why pods are not ready, once for each distinct reason. Only the first unready pod is
 // examined in depth.
-func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
+func (d noBackendsCheck) reportUnreadyPods(pods []model.Pod) {
 	seenReasons := map[string]bool{"": true} // ready pods have no reason, so this entry skips them
 	for _, p := range pods {
 		if seenReasons[p.NotReadyReason] || len(seenReasons) > explain.MaxAdvice {
@@ -39,7 +39,7 @@ func (d diagnosis) reportUnreadyPods(pods []model.Pod) {
 			fix = "give the probe a path, a scheme and a port at which the program answers with a status below 400; if " +
 				"it has them, read the pod's log"
 		default:
-			fix = d.describePodsAdvice()
+			fix = d.kubectlDescribeAdvice()
 		}
 
 		d.setRootCause(cause+model.PrefixIfNotEmpty("; ", cmp.Or(symptoms...)), fix)

@@ -47,7 +47,7 @@ func (p *policyCheck) recordDecision(step string, eval evaluation, protocol mode
 	entry := &p.report.Decisions[i]
 	if len(entry.To) == 0 || entry.To[len(entry.To)-1] != eval.to.name {
 		entry.To = append(entry.To, eval.to.name)
-		entry.DeniedPackets += p.deniedPackets(eval, protocol)
+		entry.DeniedPackets += p.countDeniedPackets(eval, protocol)
 	}
 }
 

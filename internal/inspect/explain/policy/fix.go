@@ -14,16 +14,16 @@ import (
 // fixBuilder collects the changes that allow the denied flows of one client, without allowing any other client.
 type fixBuilder struct {
 	*Evaluator
-	policyBuilder    netpol.PolicyBuilder
-	needsLocalPolicy string // a Service that needs externalTrafficPolicy: Local to preserve client addresses
-	noFixReason      string // why no safe change exists, and what to do instead
+	policyBuilder             netpol.PolicyBuilder
+	serviceNeedingLocalPolicy string // a Service that needs externalTrafficPolicy: Local to preserve client addresses
+	noFixReason               string // why no safe change exists, and what to do instead
 }
 
 const cannotListPodsAdvice = "ask with the right to list the pods of namespace %s, " +
 	"to see for which others a rule would hold"
 
-// refuse records that no safe fix can be suggested. Only the first reason is kept.
-func (fb *fixBuilder) refuse(format string, args ...any) {
+// declineFix records that no safe fix can be suggested. Only the first reason is kept.
+func (fb *fixBuilder) declineFix(format string, args ...any) {
 	fb.noFixReason = cmp.Or(fb.noFixReason, fmt.Sprintf(format, args...))
 }
 
@@ -34,17 +34,17 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 	peer, _ := eval.remotePeer(new(netpol.Connection))
 	switch {
 	case fb.usesCilium() && peer.Pod == nil:
-		fb.refuse("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d",
-			eval.direction, eval.direction.PeerField(), ciliumPeer(peer, eval.direction), eval.port)
+		fb.declineFix("add an %s rule with %s%s to a CiliumNetworkPolicy, for port %d",
+			eval.direction, eval.direction.PeerField(), ciliumPeerYAML(peer, eval.direction), eval.port)
 	case eval.direction == netpol.Ingress:
 		views = fb.ingressViewsToAllow(f, eval)
 	case peer.AssumedRange == netpol.Public || (peer.Name != "" && !peer.Addrs.IsSingleIP()):
-		fb.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, peer.name)
+		fb.declineFix("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, peer.name)
 	}
 
 	for _, v := range views {
 		c := v.connection(f.protocol)
-		denied := netpol.Decide(eval.policies, eval.direction, c)
+		denied := netpol.Decide(eval.candidates, eval.direction, c)
 		pod, port := fb.proxyListeners().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol)
 		if pod != nil {
 			// Select the proxy by its labels: a list of node addresses would be outdated after `minato node add`.
@@ -57,21 +57,21 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 		// The new rule selects the client by its labels. Refuse the fix if they are unknown, or may match other pods.
 		switch {
 		case v.from.pod != nil && !v.from.Pod.Labels.HasStableLabel():
-			fb.refuse("give %s a label: without one, a rule for it would also hold for other pods", v.from.name)
-		case v.from.Pod != nil && !v.from.Pod.Labels.Complete && !v.from.isAnyPod:
-			fb.refuse("add a rule for the labels of %s, which are not known here", v.from.name)
+			fb.declineFix("give %s a label: without one, a rule for it would also hold for other pods", v.from.name)
+		case v.from.Pod != nil && !v.from.Pod.Labels.Complete && !v.from.isAnyPodInNamespace:
+			fb.declineFix("add a rule for the labels of %s, which are not known here", v.from.name)
 		case v.from.pod != nil && len(fb.podsIn(v.from.pod.Namespace)) == 0:
-			fb.refuse(cannotListPodsAdvice, v.from.pod.Namespace)
+			fb.declineFix(cannotListPodsAdvice, v.from.pod.Namespace)
 		case collision >= 0: // the index of a workload that the labels cannot tell apart from the client
-			fb.refuse("give %s a label of its own: a rule for its labels would also hold for %s",
+			fb.declineFix("give %s a label of its own: a rule for its labels would also hold for %s",
 				v.from.name, otherNames[collision])
 		}
 	}
 }
 
-// ciliumPeer returns the CiliumNetworkPolicy field and value that allow a peer that is not a pod. The caller adds the
+// ciliumPeerYAML returns the CiliumNetworkPolicy field and value that allow a peer that is not a pod. The caller adds the
 // field's "to" or "from" prefix.
-func ciliumPeer(p flowPeer, d netpol.Direction) string {
+func ciliumPeerYAML(p flowPeer, d netpol.Direction) string {
 	entities := p.endpointSeenFrom(flowPeer{}).Entities
 	switch {
 	case entities.APIServer == netpol.Yes:
@@ -103,7 +103,7 @@ func (fb *fixBuilder) otherDeniedWorkloads(
 		if pod.Workload() == client.Workload() {
 			continue
 		}
-		if netpol.Decide(eval.policies, eval.direction, v.connection(protocol)).Allowed != netpol.Yes {
+		if netpol.Decide(eval.candidates, eval.direction, v.connection(protocol)).Allowed != netpol.Yes {
 			names = append(names, v.from.name)
 			labels = append(labels, v.from.Pod.Labels)
 		}
@@ -124,22 +124,22 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []engineView 
 	hidesExternalClient := (sourceReplaced || entryMayMove) && fromOutside && f.externalService != nil
 
 	switch {
-	case f.viaRoute, hidesExternalClient && len(f.externalService.Shares) > 0:
-		fb.refuse("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local", noNarrowRule)
+	case f.viaL4Route, hidesExternalClient && len(f.externalService.Shares) > 0:
+		fb.declineFix("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local", noNarrowRule)
 	// With externalTrafficPolicy Local the pods would see the client's own address, so allow that address.
 	case hidesExternalClient:
-		fb.needsLocalPolicy = f.externalService.Name.String()
+		fb.serviceNeedingLocalPolicy = f.externalService.Name.String()
 		views = []engineView{{from: f.from, to: eval.to, port: eval.port}}
 	case sourceReplaced && !fromOutside && f.externalService != nil:
-		fb.refuse("%s that enter there; connect to the ClusterIP of the pods' own Service", noNarrowRule)
+		fb.declineFix("%s that enter there; connect to the ClusterIP of the pods' own Service", noNarrowRule)
 	case sourceReplaced:
-		fb.refuse("%s that it masquerades", noNarrowRule)
+		fb.declineFix("%s that it masquerades", noNarrowRule)
 	case eval.from.isNode() && len(fb.podsIn(eval.to.Pod.Namespace)) == 0:
-		fb.refuse(cannotListPodsAdvice, eval.to.Pod.Namespace)
+		fb.declineFix(cannotListPodsAdvice, eval.to.Pod.Namespace)
 	// The client is the node itself. Allowing its address would also admit every client that it masquerades.
 	case eval.from.isNode():
 		if s := fb.findMasqueradingService(eval.to, eval.port, f.protocol); s != nil {
-			fb.refuse("%s of Service %s too", noNarrowRule, s.Name)
+			fb.declineFix("%s of Service %s too", noNarrowRule, s.Name)
 		}
 	}
 
@@ -147,15 +147,15 @@ func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []engineView 
 	from := views[0].from
 	switch {
 	case from.Pod != nil && from.Pod.Namespace == "":
-		fb.refuse("add a rule for the namespace and the labels of %s, which are not known here", from.name)
+		fb.declineFix("add a rule for the namespace and the labels of %s, which are not known here", from.name)
 	case from.Pod != nil || from.Addrs.IsSingleIP():
 	case from.isAPIServer || from.isNode():
-		fb.refuse("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, from.name)
-	case fb.needsLocalPolicy != "":
-		fb.refuse("%s, and allow the client's address; --from ADDRESS prints that policy",
-			localPolicyAdvice(fb.needsLocalPolicy))
+		fb.declineFix("add an ipBlock for port %d with the addresses of %s, which are not known here", eval.port, from.name)
+	case fb.serviceNeedingLocalPolicy != "":
+		fb.declineFix("%s, and allow the client's address; --from ADDRESS prints that policy",
+			localPolicyAdvice(fb.serviceNeedingLocalPolicy))
 	default:
-		fb.refuse("allow the client's address with an ipBlock; --from ADDRESS prints that policy")
+		fb.declineFix("allow the client's address with an ipBlock; --from ADDRESS prints that policy")
 	}
 	return views
 }
@@ -189,7 +189,7 @@ func (e *Evaluator) indexMasqueradedPorts() map[podPort]*model.Service {
 		for _, port := range svc.Ports {
 			preservesSource := e.cluster.PolicyEngine != nil && svc.ExternalTrafficPolicy == model.Local &&
 				!svc.HasShares(port.Name)
-			if !e.cluster.MasqueradesAll() && (!isExternal(svc) || preservesSource) {
+			if !e.cluster.MasqueradesAll() && (!isExposedExternally(svc) || preservesSource) {
 				continue
 			}
 			for b := range svc.ReachableBackends(port.Name, port.Protocol) {
@@ -206,7 +206,7 @@ type podPort struct {
 	protocol model.Protocol
 }
 
-func isExternal(s *model.Service) bool {
+func isExposedExternally(s *model.Service) bool {
 	return s.Type == model.TypeLoadBalancer ||
 		slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind.IsExternal() })
 }
@@ -220,7 +220,7 @@ func (fb *fixBuilder) writeReport(r *explain.PolicyReport) (advice string) {
 
 	r.SuggestedYAML = fb.policyBuilder.YAML()
 	r.SuggestedPolicies = fb.policyBuilder.Policies()
-	r.NeedsLocalPolicy = fb.needsLocalPolicy
+	r.NeedsLocalPolicy = fb.serviceNeedingLocalPolicy
 
 	switch {
 	case r.NeedsLocalPolicy != "" && r.SuggestedYAML != "":

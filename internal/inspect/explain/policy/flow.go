@@ -23,7 +23,7 @@ type flow struct {
 	viaNodePort     bool           // originalDest is a NodePort
 	externalService *model.Service // the Service, if originalDest is its NodePort or external address
 
-	viaRoute    bool // forwarded by a TCPRoute or UDPRoute whose entry node is unknown
+	viaL4Route  bool // forwarded by a TCPRoute or UDPRoute whose entry node is unknown
 	toAPIServer bool // the backend is the API server
 }
 
@@ -39,7 +39,7 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 	f.viaNodePort = r.Kind == model.NodePort.String()
 	// Manifests do not say where the API server runs, so it may have any address.
 	if p.FromManifests && f.toAPIServer {
-		f.to = flowPeer{Endpoint: netpol.Endpoint{Addrs: anyAddr(backend.Addr.Addr().Is6())}, name: "the API server"}
+		f.to = flowPeer{Endpoint: netpol.Endpoint{Addrs: allAddresses(backend.Addr.Addr().Is6())}, name: "the API server"}
 	}
 
 	f.to.Entities.APIServer = netpol.FromBool(f.toAPIServer)
@@ -65,8 +65,8 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 	return f
 }
 
-// isTranslatedRemotely reports whether the connection leaves the client's node before it is translated.
-func (f flow) isTranslatedRemotely() bool {
+// isDNATedOnOtherNode reports whether the connection leaves the client's node before it is translated.
+func (f flow) isDNATedOnOtherNode() bool {
 	return f.natNode != "" && f.from.node != "" && f.natNode != f.from.node
 }
 
@@ -87,14 +87,14 @@ func (p *policyCheck) egressViews(f flow) []engineView {
 		return views
 	}
 	// The packet leaves the client's node untranslated, so the most likely view has the other node as destination.
-	if f.isTranslatedRemotely() {
+	if f.isDNATedOnOtherNode() {
 		views[0].condition = "the pod network translates the NodePorts of other nodes at the client"
 		natNode := p.nodePeerAt(f.natNode, f.originalDest.Addr())
 		beforeNAT := engineView{from: f.from, to: natNode, port: f.originalDest.Port()}
 		return append([]engineView{beforeNAT}, views...)
 	}
-	if f.to.asRegularPod != nil {
-		views = append(views, engineView{from: f.from, to: *f.to.asRegularPod, port: f.port, condition: hostNetworkCondition})
+	if f.to.withoutHostNetwork != nil {
+		views = append(views, engineView{from: f.from, to: *f.to.withoutHostNetwork, port: f.port, condition: hostNetworkCondition})
 	}
 	return views
 }
@@ -141,12 +141,12 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 		addNode(e.nodePeer(fl.natNode, ipv6))
 		add(fl.from, "the pod network keeps the client's identity when it masquerades")
 	// A pod connects to another node's NodePort, and its own node usually masquerades that.
-	case fl.isTranslatedRemotely() && fl.from.Pod != nil:
+	case fl.isDNATedOnOtherNode() && fl.from.Pod != nil:
 		add(e.nodePeer(fl.from.node, ipv6), "")
 		add(fl.from, "the pod network does not masquerade the connections of pods to other nodes")
-	case fl.from.isNode() && fl.from.node == fl.to.node && !fl.isTranslatedRemotely() && !e.cluster.FromManifests:
+	case fl.from.isNode() && fl.from.node == fl.to.node && !fl.isDNATedOnOtherNode() && !e.cluster.FromManifests:
 		return nil
-	case fl.from.isNode() && !fl.isTranslatedRemotely():
+	case fl.from.isNode() && !fl.isDNATedOnOtherNode():
 		addNode(fl.from)
 	default:
 		add(fl.from, "")
@@ -158,8 +158,8 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 		}
 	}
 
-	if fl.from.asRegularPod != nil {
-		add(*fl.from.asRegularPod, hostNetworkCondition)
+	if fl.from.withoutHostNetwork != nil {
+		add(*fl.from.withoutHostNetwork, hostNetworkCondition)
 	}
 	return views
 }
@@ -169,7 +169,7 @@ type evaluation struct {
 	netpol.Decision
 	engineView
 	direction        netpol.Direction
-	policies         []model.NetworkPolicy // the candidates; Decision.Policies has the ones that select the pod
+	candidates       []model.NetworkPolicy // the candidates; Decision.Policies has the ones that select the pod
 	doubts           []string
 	overridingPolicy model.ObjectRef // a policy with an unevaluated rule that may reverse the decision, if any
 	viewsToAllow     []engineView    // the views that a new policy must allow
@@ -190,14 +190,14 @@ func (p *policyCheck) evaluateDirection(
 	direction netpol.Direction, subject flowPeer, views []engineView, protocol model.Protocol,
 ) evaluation {
 	eval := evaluation{Decision: netpol.Decision{Allowed: netpol.Yes}, direction: direction}
-	if len(views) == 0 || subject.Pod == nil || subject.isVirtual {
+	if len(views) == 0 || subject.Pod == nil || subject.isBuiltinServer {
 		return eval
 	}
 
 	eval.engineView = views[0]
-	eval.policies = p.candidatePolicies(subject.Pod)
-	eval.Decision = netpol.Decide(eval.policies, direction, eval.connection(protocol))
-	if other, ok := netpol.OverridingPolicy(eval.policies, direction, eval.connection(protocol), eval.Allowed); ok {
+	eval.candidates = p.candidatePolicies(subject.Pod)
+	eval.Decision = netpol.Decide(eval.candidates, direction, eval.connection(protocol))
+	if other, ok := netpol.OverridingPolicy(eval.candidates, direction, eval.connection(protocol), eval.Allowed); ok {
 		eval.overridingPolicy = other.Ref()
 	}
 	if eval.Allowed == netpol.Unknown || len(eval.Policies) == 0 {
@@ -217,7 +217,7 @@ func (p *policyCheck) evaluateDirection(
 
 	for i, v := range views {
 		c := v.connection(protocol)
-		allowed := netpol.Decide(eval.policies, direction, c).Allowed
+		allowed := netpol.Decide(eval.candidates, direction, c).Allowed
 		if allowed != eval.Allowed && allowed != netpol.Unknown {
 			eval.doubts = append(eval.doubts, fmt.Sprintf("if %s, the engine %s", v.condition, opposite))
 		}
@@ -227,7 +227,7 @@ func (p *policyCheck) evaluateDirection(
 		}
 
 		eval.viewsToAllow = append(eval.viewsToAllow, v)
-		if why := netpol.KubeRouterDeviation(eval.policies, direction, c, p.podsIn); why != "" && allowed == eval.Allowed {
+		if why := netpol.KubeRouterDeviation(eval.candidates, direction, c, p.podsIn); why != "" && allowed == eval.Allowed {
 			eval.doubts = append(eval.doubts, fmt.Sprintf("kube-router %s, unlike the specification: %s", opposite, why))
 		}
 	}
@@ -257,7 +257,7 @@ func (ev *evaluation) addIPBlockDoubts(protocol model.Protocol) {
 	case ev.Allowed == netpol.No && ev.direction == netpol.Egress && peer.isNode() && peer.node == ev.from.node:
 		ev.doubts = append(ev.doubts, "some engines always let a pod reach its own node")
 	case ev.Allowed == netpol.Yes && (peer.Pod != nil || peer.isNode()) &&
-		netpol.Decide(ev.policies, ev.direction, c).Allowed == netpol.No:
+		netpol.Decide(ev.candidates, ev.direction, c).Allowed == netpol.No:
 		ev.doubts = append(ev.doubts, fmt.Sprintf("only an ipBlock allows this %s, and some engines, such as Cilium, do "+
 			"not apply ipBlocks to pods and nodes", ev.direction))
 	}
@@ -299,7 +299,7 @@ func (d *denial) diagnosis() model.Finding {
 // denies the connection.
 func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 	// In a hairpin connection, a pod reaches itself.
-	isHairpin := f.from.Pod != nil && f.from.name == f.to.name && !f.isTranslatedRemotely()
+	isHairpin := f.from.Pod != nil && f.from.name == f.to.name && !f.isDNATedOnOtherNode()
 	if isHairpin && (f.natNode == "" || p.PolicyEngine != nil) {
 		return nil // the packets stay in the pod, or minato's engine allows hairpin traffic
 	}
@@ -320,7 +320,7 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 
 		p.recordDecision(step, eval, f.protocol)
 		if eval.Allowed != netpol.No {
-			p.recordUncertainty(step, eval, f.protocol)
+			p.recordPossibleDenial(step, eval, f.protocol)
 			continue
 		}
 
@@ -352,18 +352,18 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 func (p *policyCheck) noteHostNetworkPolicies(f flow) {
 	// Check the client's egress policies (i is 0), and then the backend's ingress policies (i is 1).
 	for i, end := range []flowPeer{f.from, f.to} {
-		if end.asRegularPod == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.usesCilium() {
+		if end.withoutHostNetwork == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.usesCilium() {
 			continue
 		}
 
 		direction := netpol.Egress
-		v := engineView{from: *end.asRegularPod, to: f.to, port: f.port}
+		v := engineView{from: *end.withoutHostNetwork, to: f.to, port: f.port}
 		if i == 1 {
 			direction = netpol.Ingress
-			v.from, v.to = f.from, *end.asRegularPod
+			v.from, v.to = f.from, *end.withoutHostNetwork
 		}
 
-		eval := netpol.Decide(p.policiesIn(end.asRegularPod.Pod.Namespace), direction, v.connection(f.protocol))
+		eval := netpol.Decide(p.policiesIn(end.withoutHostNetwork.Pod.Namespace), direction, v.connection(f.protocol))
 		if eval.Allowed == netpol.No {
 			p.result.NotChecked.Add(model.UncheckedPolicy.Findingf("%s would block this %s, but most engines do not apply "+
 				"policies to pods with hostNetwork",
@@ -381,14 +381,14 @@ func (ev evaluation) denialReason(protocol model.Protocol) string {
 		ev.to.name, ev.port, protocol)
 }
 
-const apiServerNotAllowed = "no rule allows the address of the API server, " +
+const apiServerNotAllowedText = "no rule allows the address of the API server, " +
 	"which no podSelector or namespaceSelector matches"
 
 // findMistakes looks for the reason why no rule matches a denied flow, such as a rule with the port or address from
 // before NAT. hints are notes for the user. mistake is the most likely cause, and is empty if none is found.
 func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Finding) {
 	decide := func(from, to netpol.Endpoint, port uint16) netpol.Tristate {
-		return netpol.Decide(eval.policies, eval.direction,
+		return netpol.Decide(eval.candidates, eval.direction,
 			netpol.Connection{From: from, To: to, Port: port, Protocol: f.protocol}).Allowed
 	}
 
@@ -408,7 +408,7 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 		}
 	}
 
-	if hint := eval.virtualPodHint(); hint != "" {
+	if hint := eval.builtinServerLabelsHint(); hint != "" {
 		hints = append(hints, hint)
 	}
 
@@ -424,14 +424,14 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 			portKind, originalPort, eval.port)
 		mismatch.Fix = fmt.Sprintf("change port %d to %d in that rule", originalPort, eval.port)
 	case f.from.isAPIServer:
-		return hints, model.Finding{Text: apiServerNotAllowed}
+		return hints, model.Finding{Text: apiServerNotAllowedText}
 	case eval.direction != netpol.Egress: // the remaining mistakes occur only in egress rules
 	case f.natNode != "" && decide(from, originalTo, originalPort) == netpol.Yes:
 		mismatch.Text = fmt.Sprintf("a rule allows the Service's address %s, but NetworkPolicies see the backend's address",
 			f.originalDest.Addr())
 	case f.toAPIServer && to.Pod == nil:
 		return hints, model.Finding{
-			Text: apiServerNotAllowed,
+			Text: apiServerNotAllowedText,
 			Fix:  fmt.Sprintf("allow it with an ipBlock at port %d", eval.port),
 		}
 	}

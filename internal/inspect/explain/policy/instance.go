@@ -20,9 +20,9 @@ func (e *Evaluator) virtualPod(s netpol.VirtualPod) *netpol.Pod {
 // builtinDNS returns the peer for the DNS server that is built into the nodes of `minato up`.
 func (e *Evaluator) builtinDNS(a netip.Addr) flowPeer {
 	return flowPeer{
-		Endpoint:  netpol.Endpoint{Pod: e.virtualPod(netpol.DNSPod()), Addrs: hostPrefix(a)},
-		name:      "the cluster's DNS",
-		isVirtual: true,
+		Endpoint:        netpol.Endpoint{Pod: e.virtualPod(netpol.DNSPod()), Addrs: hostPrefix(a)},
+		name:            "the cluster's DNS",
+		isBuiltinServer: true,
 	}
 }
 
@@ -35,7 +35,7 @@ func (e *Evaluator) isBuiltinDNS(a netip.Addr) bool {
 // builtinProxy returns the peer for a node's built-in proxy; node is empty if unknown. withAddress fills in the
 // address.
 func (e *Evaluator) builtinProxy(node string) flowPeer {
-	p := flowPeer{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, isVirtual: true}
+	p := flowPeer{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, isBuiltinServer: true}
 	for i, s := range e.cluster.PolicyEngine.Proxy {
 		if i == 0 {
 			p.Pod = e.virtualPod(s)
@@ -65,13 +65,13 @@ func (e *Evaluator) builtinIngressViews(fl flow) []engineView {
 	return []engineView{v}
 }
 
-// virtualPodHint names the labels that a rule must select to match a built-in server. It returns "" for other peers.
-func (ev evaluation) virtualPodHint() string {
+// builtinServerLabelsHint names the labels that a rule must select to match a built-in server. It returns "" for other peers.
+func (ev evaluation) builtinServerLabelsHint() string {
 	peer := ev.from
 	if ev.direction == netpol.Egress {
 		peer = ev.to
 	}
-	if !peer.isVirtual || peer.Pod == nil {
+	if !peer.isBuiltinServer || peer.Pod == nil {
 		return ""
 	}
 
@@ -91,8 +91,8 @@ func (ev evaluation) virtualPodHint() string {
 	return hint
 }
 
-// deniedPackets returns the number of recently denied packets that match the evaluated connection.
-func (p *policyCheck) deniedPackets(eval evaluation, protocol model.Protocol) (n uint64) {
+// countDeniedPackets returns the number of recently denied packets that match the evaluated connection.
+func (p *policyCheck) countDeniedPackets(eval evaluation, protocol model.Protocol) (n uint64) {
 	if p.Denials == nil || eval.Allowed == netpol.Yes {
 		return 0
 	}
@@ -107,8 +107,8 @@ func (p *policyCheck) deniedPackets(eval evaluation, protocol model.Protocol) (n
 	return n
 }
 
-// noteFailClosedPolicies names the policies in the report that allow nothing because they are too large for the engine.
-func (p *policyCheck) noteFailClosedPolicies() {
+// noteOversizedPolicies names the policies in the report that allow nothing because they are too large for the engine.
+func (p *policyCheck) noteOversizedPolicies() {
 	for _, name := range p.PolicyEngine.FailClosedPolicies {
 		mayHaveDenied := func(d explain.PolicyDecision) bool {
 			return d.Verdict != explain.PolicyAllowed && slices.Contains(d.Policies, name)

@@ -111,7 +111,7 @@ func (ev evaluation) diagnoseNamespaceLabel(protocol model.Protocol) (finding mo
 				labelled.NamespaceLabels.Known = maps.Clone(pod.NamespaceLabels.Known)
 				labelled.NamespaceLabels.Known[misnamed.Label] = misnamed.Namespace
 				peer.Pod = &labelled
-				if netpol.Decide(ev.policies, ev.direction, c).Allowed != netpol.No {
+				if netpol.Decide(ev.candidates, ev.direction, c).Allowed != netpol.No {
 					return missingLabelFinding(misnamed)
 				}
 			}
@@ -145,7 +145,7 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 		pod.Labels.Known = maps.Clone(labels)
 		peer.Pod = &pod
 		pod.Labels.Known[r.Key] = labels[keys[i]]
-		if netpol.Decide(ev.policies, ev.direction, c).Allowed == netpol.Yes {
+		if netpol.Decide(ev.candidates, ev.direction, c).Allowed == netpol.Yes {
 			return model.Finding{
 				Code: model.PolicyMismatch,
 				Text: fmt.Sprintf("a rule asks for the label %s=%s, but %s has %s=%[2]s",
@@ -159,18 +159,18 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 // findBlockedDNS returns a Misconfiguration for each workload whose egress rules suggest that it resolves names, but
 // that may not reach the cluster's DNS.
 func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguration) {
-	if !slices.ContainsFunc(e.policiesIn(namespace), needsDNS) {
+	if !slices.ContainsFunc(e.policiesIn(namespace), policyNeedsDNS) {
 		return nil
 	}
 
-	servers := e.dnsServers()
+	servers := e.dnsServerViews()
 	for _, pod := range e.workloadsIn(namespace) {
-		eval := evaluation{direction: netpol.Egress, policies: e.candidatePolicies(e.podPeer(&pod).Pod)}
+		eval := evaluation{direction: netpol.Egress, candidates: e.candidatePolicies(e.podPeer(&pod).Pod)}
 		// mayReach also stores its decision in eval, which the checks below read.
 		mayReach := func(server engineView) bool {
 			eval.engineView = server
 			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
-			eval.Decision = netpol.Decide(eval.policies, netpol.Egress, eval.connection(model.UDP))
+			eval.Decision = netpol.Decide(eval.candidates, netpol.Egress, eval.connection(model.UDP))
 			// A missing namespace label is reported separately.
 			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != ""
 		}
@@ -179,11 +179,11 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, mayReach) {
 			continue
 		}
-		if e.cluster.PolicyEngine == nil && slices.ContainsFunc(eval.Policies, allowsOtherDNS) {
+		if e.cluster.PolicyEngine == nil && slices.ContainsFunc(eval.Policies, allowsAlternativeDNS) {
 			continue
 		}
 
-		if i := slices.IndexFunc(eval.Policies, needsDNS); i >= 0 {
+		if i := slices.IndexFunc(eval.Policies, policyNeedsDNS); i >= 0 {
 			o := newOutage(model.PolicyBlocksDNS, outageLikely,
 				fmt.Sprintf("%s may not reach the cluster's DNS at %d/udp, so no name resolves", pod.Workload(), eval.port),
 				"add this egress rule: "+e.dnsRuleYAML(eval.Policies[i], eval.port))
@@ -207,8 +207,8 @@ func (e *Evaluator) dnsRuleYAML(p model.NetworkPolicy, port uint16) string {
 		model.DNSLabel, model.DNSLabelValue, port)
 }
 
-// dnsServers returns a view for each server of the cluster's DNS. The caller fills in the client.
-func (e *Evaluator) dnsServers() (servers []engineView) {
+// dnsServerViews returns a view for each server of the cluster's DNS. The caller fills in the client.
+func (e *Evaluator) dnsServerViews() (servers []engineView) {
 	svc := e.cluster.Snapshot.Service(e.cluster.DNSService)
 	switch {
 	case svc == nil || len(svc.ClusterIPs) == 0 || e.cluster.FromManifests:
@@ -232,18 +232,18 @@ func (e *Evaluator) dnsServers() (servers []engineView) {
 	return servers
 }
 
-// needsDNS reports whether a policy allows egress to destinations that clients usually reach by name. It is false if
+// policyNeedsDNS reports whether a policy allows egress to destinations that clients usually reach by name. It is false if
 // the policy allows no egress, or only egress to specific addresses or to the API server's port.
-func needsDNS(p model.NetworkPolicy) bool {
+func policyNeedsDNS(p model.NetworkPolicy) bool {
 	return p.Egress && slices.ContainsFunc(p.EgressRules, ruleNeedsDNS)
 }
 
 func ruleNeedsDNS(rule model.PolicyRule) bool {
 	isOtherPort := func(p model.PolicyPort) bool { return p.First != 6443 && p.First != 443 }
-	if hasPort(rule, 6443) && !slices.ContainsFunc(rule.Ports, isOtherPort) {
+	if ruleHasPort(rule, 6443) && !slices.ContainsFunc(rule.Ports, isOtherPort) {
 		return false // only the API server
 	}
-	return len(rule.Peers) == 0 || hasPort(rule, 53) || slices.ContainsFunc(rule.Peers, isReachedByName)
+	return len(rule.Peers) == 0 || ruleHasPort(rule, 53) || slices.ContainsFunc(rule.Peers, isReachedByName)
 }
 
 // isReachedByName reports whether a peer is anything other than a narrow ipBlock or a specific Cilium entity.
@@ -255,13 +255,13 @@ func isReachedByName(peer model.PolicyPeer) bool {
 	return false
 }
 
-// allowsOtherDNS reports whether a policy has an egress rule for NodeLocal DNSCache or for OpenShift's DNS.
-func allowsOtherDNS(p model.NetworkPolicy) bool {
+// allowsAlternativeDNS reports whether a policy has an egress rule for NodeLocal DNSCache or for OpenShift's DNS.
+func allowsAlternativeDNS(p model.NetworkPolicy) bool {
 	for _, rule := range p.EgressRules {
-		if hasPort(rule, 5353) || slices.ContainsFunc(rule.Peers, isOpenShiftDNS) {
+		if ruleHasPort(rule, 5353) || slices.ContainsFunc(rule.Peers, isOpenShiftDNS) {
 			return true
 		}
-		if hasPort(rule, 53) && slices.ContainsFunc(rule.Peers, isNodeLocalDNS) {
+		if ruleHasPort(rule, 53) && slices.ContainsFunc(rule.Peers, isNodeLocalDNS) {
 			return true
 		}
 	}
@@ -282,6 +282,6 @@ func isOpenShiftDNS(peer model.PolicyPeer) bool {
 	return slices.Contains((*peer.Namespaces)[0].Values, "openshift-dns")
 }
 
-func hasPort(r model.PolicyRule, port uint16) bool {
+func ruleHasPort(r model.PolicyRule, port uint16) bool {
 	return slices.ContainsFunc(r.Ports, func(p model.PolicyPort) bool { return p.First == port })
 }

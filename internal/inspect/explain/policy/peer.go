@@ -21,13 +21,13 @@ type flowPeer struct {
 	name string
 	node string     // empty outside the cluster
 	pod  *model.Pod // nil if the peer is not a pod, or the pod is unknown
-	// asRegularPod is set for a hostNetwork pod, which counts as its node. It is the same pod without hostNetwork.
-	asRegularPod *flowPeer
+	// withoutHostNetwork is set for a hostNetwork pod, which counts as its node. It is the same pod without hostNetwork.
+	withoutHostNetwork *flowPeer
 
-	isVirtual   bool // a built-in server; see netpol.VirtualPod
-	isAPIServer bool
-	isAnyClient bool // stands for every client, except pods that the Pod field rules out
-	isAnyPod    bool // represents all pods of its namespace
+	isBuiltinServer     bool // a built-in server; see netpol.VirtualPod
+	isAPIServer         bool
+	isAnyClient         bool // stands for every client, except pods that the Pod field rules out
+	isAnyPodInNamespace bool // represents all pods of its namespace
 }
 
 func (p flowPeer) isNode() bool { return p.Pod == nil && p.node != "" }
@@ -37,7 +37,7 @@ type Evaluator struct {
 	cluster           *cause.Cluster
 	policiesIn        func(namespace string) []model.NetworkPolicy
 	podsIn            func(namespace string) []model.Pod
-	podsOn            func(node string) []model.Pod
+	podsOnNode        func(node string) []model.Pod
 	podsByName        func(namespace string) map[string]*model.Pod
 	namespaceLabels   func(namespace string) netpol.Labels
 	policyIndexIn     func(namespace string) policyIndex
@@ -52,7 +52,7 @@ type Evaluator struct {
 func NewEvaluator(cluster *cause.Cluster) *Evaluator {
 	e := &Evaluator{cluster: cluster}
 	e.podsIn = memoize(cluster.Pods.PodsInNamespace)
-	e.podsOn = memoize(cluster.Pods.PodsOnNode)
+	e.podsOnNode = memoize(cluster.Pods.PodsOnNode)
 	e.policiesIn = memoize(e.loadPolicies)
 	e.policyIndexIn = memoize(func(namespace string) policyIndex { return newPolicyIndex(e.policiesIn(namespace)) })
 	e.workloadsIn = memoize(e.loadWorkloads)
@@ -136,19 +136,19 @@ func memoize[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | net
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// anyAddr returns the range of all addresses of a family.
-func anyAddr(ipv6 bool) netip.Prefix {
+// allAddresses returns the range of all addresses of a family.
+func allAddresses(ipv6 bool) netip.Prefix {
 	if ipv6 {
 		return netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 	}
 	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }
 
-// clusterPrefix returns the address of a pod or node as a prefix. It returns all addresses of the family if the address
+// addrPrefixOrAny returns the address of a pod or node as a prefix. It returns all addresses of the family if the address
 // is unknown or, as with manifests, made up.
-func (e *Evaluator) clusterPrefix(a netip.Addr, ipv6 bool) netip.Prefix {
+func (e *Evaluator) addrPrefixOrAny(a netip.Addr, ipv6 bool) netip.Prefix {
 	if e.cluster.FromManifests || !a.IsValid() {
-		return anyAddr(ipv6)
+		return allAddresses(ipv6)
 	}
 	return hostPrefix(a)
 }
@@ -176,7 +176,7 @@ func (e *Evaluator) podPeer(pod *model.Pod) flowPeer {
 	p.Pod.Ports = pod.Ports
 
 	if pod.HostNetwork {
-		return flowPeer{name: p.name + " (hostNetwork)", node: pod.Node, asRegularPod: &p}
+		return flowPeer{name: p.name + " (hostNetwork)", node: pod.Node, withoutHostNetwork: &p}
 	}
 	return p
 }
@@ -201,7 +201,7 @@ func (e *Evaluator) podPeerByName(name, node string) flowPeer {
 }
 
 func (e *Evaluator) nodePeerAt(name string, a netip.Addr) flowPeer {
-	return flowPeer{Endpoint: netpol.Endpoint{Addrs: e.clusterPrefix(a, a.Is6())}, name: "node " + name, node: name}
+	return flowPeer{Endpoint: netpol.Endpoint{Addrs: e.addrPrefixOrAny(a, a.Is6())}, name: "node " + name, node: name}
 }
 
 func (e *Evaluator) nodePeer(name string, ipv6 bool) flowPeer {
@@ -251,7 +251,7 @@ func (e *Evaluator) clientPeer(origin explain.Origin) (p flowPeer) {
 		p = e.unknownPodPeer("pod "+origin.Name, origin.Namespace, origin.Node)
 	default:
 		p = e.unknownPodPeer("any pod in namespace "+origin.Namespace, origin.Namespace, origin.Node)
-		p.isAnyPod = origin.Assumed
+		p.isAnyPodInNamespace = origin.Assumed
 	}
 
 	p.Addrs = hostPrefix(origin.Addr)
@@ -264,21 +264,21 @@ func (e *Evaluator) withAddress(p flowPeer, ipv6 bool) flowPeer {
 	n := e.cluster.Snapshot.NodeByName(p.node)
 	cidr, hasRange := e.podRange(p.node, ipv6)
 	switch {
-	case p.isVirtual && hasRange:
+	case p.isBuiltinServer && hasRange:
 		p.Addrs = hostPrefix(netpol.ProxySourceAddr(cidr))
 	case p.pod != nil:
-		p.Addrs = e.clusterPrefix(p.pod.AddrOfFamily(ipv6), ipv6)
+		p.Addrs = e.addrPrefixOrAny(p.pod.AddrOfFamily(ipv6), ipv6)
 	case p.isNode() && n != nil:
-		p.Addrs = e.clusterPrefix(n.Addr(ipv6), ipv6)
+		p.Addrs = e.addrPrefixOrAny(n.Addr(ipv6), ipv6)
 	case p.Addrs.IsValid() && p.Addrs.Addr().Is6() == ipv6: // keep the address that p already has
 	case p.Pod != nil && hasRange:
 		p.Addrs = cidr
 	default:
-		p.Addrs = anyAddr(ipv6)
+		p.Addrs = allAddresses(ipv6)
 	}
 
-	if p.asRegularPod != nil {
-		p.asRegularPod.Addrs = p.Addrs
+	if p.withoutHostNetwork != nil {
+		p.withoutHostNetwork.Addrs = p.Addrs
 	}
 	return p
 }
@@ -303,9 +303,9 @@ func (e *Evaluator) backendPeer(b explain.Backend) flowPeer {
 		return p
 	}
 
-	p.Addrs = e.clusterPrefix(addr, addr.Is6())
-	if p.asRegularPod != nil {
-		p.asRegularPod.Addrs = p.Addrs
+	p.Addrs = e.addrPrefixOrAny(addr, addr.Is6())
+	if p.withoutHostNetwork != nil {
+		p.withoutHostNetwork.Addrs = p.Addrs
 	}
 	return p
 }
@@ -319,7 +319,7 @@ func (e *Evaluator) findPodByAddr(a netip.Addr, node string) *model.Pod {
 		return nil
 	}
 
-	pods := e.podsOn(node)
+	pods := e.podsOnNode(node)
 	for i := range pods {
 		if pods[i].AddrOfFamily(a.Is6()) == a {
 			return &pods[i]
@@ -333,7 +333,7 @@ func (e *Evaluator) assumedDNSPeer() flowPeer {
 	p := e.unknownPodPeer("the DNS pods", model.DNSService.Namespace, "")
 	p.Pod.Labels = netpol.Labels{Known: netpol.DNSPod().Labels, Product: "dns"}
 	p.Pod.Ports = netpol.DNSPod().Ports
-	p.Addrs = anyAddr(false)
+	p.Addrs = allAddresses(false)
 	return p
 }
 
@@ -341,7 +341,7 @@ func (e *Evaluator) assumedDNSPeer() flowPeer {
 func (e *Evaluator) ingressProxies(r *explain.Result) []flowPeer {
 	proxies := e.proxyHosts(r)
 	for i, p := range proxies {
-		if e.cluster.PolicyEngine != nil && p.isNode() && p.asRegularPod == nil {
+		if e.cluster.PolicyEngine != nil && p.isNode() && p.withoutHostNetwork == nil {
 			proxies[i] = e.builtinProxy(p.node)
 		}
 	}

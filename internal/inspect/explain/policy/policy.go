@@ -19,18 +19,18 @@ import (
 type policyCheck struct {
 	*cause.Cluster
 	*Evaluator
-	result          *explain.Result
-	protocol        model.Protocol
-	port            uint16        // the destination port; 0 if the query has none
-	uncertainty     model.Finding // why a delivered connection may still be denied
-	traceConnection TraceFunc
-	report          explain.PolicyReport
-	decisionIndex   map[string]int // positions in report.Decisions, keyed by all fields except the backends
-	fix             fixBuilder
-	rootDenial      *denial // the denial that is the result's root cause, if any
-	kernelDenials   func() []netpol.Denial
-	blocked         bool // an earlier step was denied
-	prefixUsed      bool // hypotheticalPrefix has returned its long form already
+	result            *explain.Result
+	protocol          model.Protocol
+	port              uint16        // the destination port; 0 if the query has none
+	possibleDenial    model.Finding // why a delivered connection may still be denied
+	traceConnection   TraceFunc
+	report            explain.PolicyReport
+	decisionIndex     map[string]int // positions in report.Decisions, keyed by all fields except the backends
+	fix               fixBuilder
+	rootCauseDenial   *denial // the denial that is the result's root cause, if any
+	kernelDenials     func() []netpol.Denial
+	earlierStepDenied bool // an earlier step was denied
+	longPrefixPrinted bool // ifEnforcedPrefix has returned its long form already
 }
 
 // TraceFunc traces another connection from the same client.
@@ -51,7 +51,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 	}
 
 	p.fix.Evaluator = e
-	// The kernel's denials are read on first use. deniedPackets checks that Denials is set before it calls this.
+	// The kernel's denials are read on first use. countDeniedPackets checks that Denials is set before it calls this.
 	p.kernelDenials = sync.OnceValue(func() []netpol.Denial {
 		denials, _ := p.Denials()
 		return denials
@@ -76,7 +76,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 	}
 
 	if p.PoliciesEnforced && r.Verdict == explain.Delivered {
-		r.RecordUnknown(p.uncertainty)
+		r.RecordUnknown(p.possibleDenial)
 	}
 
 	p.noteThirdPartyPolicies(reached)
@@ -92,12 +92,12 @@ func (p *policyCheck) checkDNS(client flowPeer) {
 	tcpDenials := slices.DeleteFunc(p.evaluateDNSFlows(client, model.TCP), func(d *denial) bool { return d == nil })
 	switch {
 	case len(udpDenials) == 0 && len(tcpDenials) > 0:
-		p.result.Notef("%sDNS answers that are too large for UDP may fail: %s", p.hypotheticalPrefix(), tcpDenials[0].reason)
+		p.result.Notef("%sDNS answers that are too large for UDP may fail: %s", p.ifEnforcedPrefix(), tcpDenials[0].reason)
 		return
 	case len(udpDenials) == 0:
 		return
 	case len(udpDenials) < len(udpFlows):
-		p.result.Notef("%ssome DNS queries have to be repeated: %s", p.hypotheticalPrefix(), udpDenials[0].reason)
+		p.result.Notef("%ssome DNS queries have to be repeated: %s", p.ifEnforcedPrefix(), udpDenials[0].reason)
 	default:
 		// No server is reachable. Keep any earlier failure as a note, because the verdict is about to change.
 		if p.PoliciesEnforced && p.result.Verdict != explain.Delivered {
@@ -182,7 +182,7 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 
 // checkExternalName checks the flow to a name outside the cluster whose address was not resolved.
 func (p *policyCheck) checkExternalName(client flowPeer, lookup *explain.Lookup) {
-	to := flowPeer{name: lookup.ExternalName, Endpoint: netpol.Endpoint{Addrs: anyAddr(false)}}
+	to := flowPeer{name: lookup.ExternalName, Endpoint: netpol.Endpoint{Addrs: allAddresses(false)}}
 	if lookup.ExternalName == lookup.Name { // with an alias, it is unclear which of the two names a rule must match
 		to.Name = lookup.Name
 	}
@@ -205,7 +205,7 @@ func (p *policyCheck) checkProxyFlows(req *explain.Request) {
 	if g := p.result.Gateway; g != nil && !g.Proxied && g.Controller == model.GatewayController { // the kernel forwards it
 		p.checkBackends(req.Backends, explain.Dropped, "", func(b explain.Backend) []*denial {
 			f := p.newFlow(flowPeer{name: "the entry node"}, &explain.Result{}, b, p.protocol)
-			f.viaRoute = true
+			f.viaL4Route = true
 			return []*denial{p.evaluateFlow(explain.StepProxy, f)}
 		})
 		return
@@ -256,7 +256,7 @@ func (p *policyCheck) checkBackends(backends []explain.Backend, failure explain.
 	default:
 		recorded := p.recordPartialDenial(firstDenial)
 		if !recorded {
-			p.result.Notef("%sonly some connections arrive: %s", p.hypotheticalPrefix(), firstDenial.reason)
+			p.result.Notef("%sonly some connections arrive: %s", p.ifEnforcedPrefix(), firstDenial.reason)
 		}
 	}
 }
@@ -278,37 +278,37 @@ func (p *policyCheck) recordPartialDenial(d *denial) bool {
 // the cluster does not enforce NetworkPolicies.
 func (p *policyCheck) blockConnection(v explain.Verdict, reason string, d *denial) {
 	switch {
-	case p.blocked:
-		p.result.Notef("%sthe next step fails too: %s", p.hypotheticalPrefix(), reason)
+	case p.earlierStepDenied:
+		p.result.Notef("%sthe next step fails too: %s", p.ifEnforcedPrefix(), reason)
 	case p.PoliciesEnforced:
 		p.result.SetVerdict(v, model.PolicyBlocks, "%s", reason)
 		p.setRootCause(d)
 		p.checkDenialCertainty(d)
 	default:
-		p.result.Notef("%sthe verdict is %s: %s", p.hypotheticalPrefix(), v, reason)
+		p.result.Notef("%sthe verdict is %s: %s", p.ifEnforcedPrefix(), v, reason)
 	}
-	p.blocked = true
+	p.earlierStepDenied = true
 }
 
 // setRootCause makes a denial the root cause of the result, unless the result has one already.
 func (p *policyCheck) setRootCause(d *denial) {
 	if p.result.Cause == "" && p.result.Fix == "" {
-		p.rootDenial = d
+		p.rootCauseDenial = d
 	}
 	p.result.SetRootCause(d.diagnosis())
 }
 
-// hypotheticalPrefix returns the start of a note that holds only in a cluster that enforces NetworkPolicies. It is
+// ifEnforcedPrefix returns the start of a note that holds only in a cluster that enforces NetworkPolicies. It is
 // empty if this cluster does, and is shortened after the first call.
-func (p *policyCheck) hypotheticalPrefix() string {
+func (p *policyCheck) ifEnforcedPrefix() string {
 	switch {
 	case p.PoliciesEnforced:
 		return ""
-	case p.prefixUsed:
+	case p.longPrefixPrinted:
 		return "in such a cluster, "
 	}
 
-	p.prefixUsed = true
+	p.longPrefixPrinted = true
 	if p.PolicyEngine != nil {
 		return fmt.Sprintf("this cluster has --network-policy %s; in one that enforces NetworkPolicies, ",
 			p.PolicyEngine.Mode)
@@ -341,14 +341,14 @@ func (p *policyCheck) finishReport() {
 	advice := p.fix.writeReport(&p.report)
 	p.addFixAdvice(advice)
 	if p.PolicyEngine != nil {
-		p.noteFailClosedPolicies()
+		p.noteOversizedPolicies()
 	}
 
 	// If policies are not enforced, only mention an undecided policy, and only if no fix is suggested.
 	if !p.PoliciesEnforced {
 		hasFixOrReason := p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy != ""
 		if !hasFixOrReason && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.IsUnknown) {
-			p.result.Notef("%sthey may block this connection", p.hypotheticalPrefix())
+			p.result.Notef("%sthey may block this connection", p.ifEnforcedPrefix())
 		}
 		return
 	}
@@ -384,7 +384,7 @@ func (p *policyCheck) addFixAdvice(advice string) {
 	}
 
 	// Update Fix, unless it already corrects a rule and the advice only says that no safe policy exists.
-	d := p.rootDenial
+	d := p.rootCauseDenial
 	switch {
 	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):
 	case d.mistake.Fix != "":

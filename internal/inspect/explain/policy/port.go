@@ -67,8 +67,8 @@ func (p ServicePort) admitsAnyClient(v engineView, port uint16) netpol.Decision 
 	return netpol.AdmitsAnyClient(p.candidatePolicies(v.to.Pod), v.to.Pod, port, p.port.Protocol)
 }
 
-// explainIfDenied returns ", because of POLICIES" if decide denies every backend, and "" otherwise.
-func (p ServicePort) explainIfDenied(decide func(engineView) netpol.Decision) (because string) {
+// reasonIfAllBackendsDenied returns ", because of POLICIES" if decide denies every backend, and "" otherwise.
+func (p ServicePort) reasonIfAllBackendsDenied(decide func(engineView) netpol.Decision) (because string) {
 	var last netpol.Decision
 	for _, v := range p.backends {
 		last = decide(v)
@@ -82,9 +82,9 @@ func (p ServicePort) explainIfDenied(decide func(engineView) netpol.Decision) (b
 	return ", because of " + describePolicies(last.Policies)
 }
 
-// explainIfClientDenied is like explainIfDenied, for the connections of one client.
-func (p ServicePort) explainIfClientDenied(client flowPeer) (because string) {
-	return p.explainIfDenied(func(v engineView) netpol.Decision { return p.decideIngress(client, v) })
+// reasonIfClientDenied is like reasonIfAllBackendsDenied, for the connections of one client.
+func (p ServicePort) reasonIfClientDenied(client flowPeer) (because string) {
+	return p.reasonIfAllBackendsDenied(func(v engineView) netpol.Decision { return p.decideIngress(client, v) })
 }
 
 // decideIngress decides whether a client may reach a backend. The result is a denial only if every view is denied.
@@ -106,19 +106,19 @@ func (p ServicePort) describeTarget() string {
 	return fmt.Sprintf("port %d of the pods of Service %s", p.targetPort(), p.service.Name)
 }
 
-func (p ServicePort) explainCommand(from string) string {
+func (p ServicePort) formatExplainCommand(from string) string {
 	return fmt.Sprintf("`minato explain svc/%s:%d --from %s`", p.service.Name, p.port.Port, from)
 }
 
 // DeniesAll returns an Outage if no client may reach any backend at this port.
 func (p ServicePort) DeniesAll() Outage {
-	because := p.explainIfDenied(func(v engineView) netpol.Decision { return p.admitsAnyClient(v, v.port) })
+	because := p.reasonIfAllBackendsDenied(func(v engineView) netpol.Decision { return p.admitsAnyClient(v, v.port) })
 	if because == "" {
 		return Outage{}
 	}
 
 	fix := fmt.Sprintf("add an ingress rule for port %d/%s; %s prints one", p.targetPort(), p.port.Protocol,
-		p.explainCommand("pod/NAMESPACE/NAME"))
+		p.formatExplainCommand("pod/NAMESPACE/NAME"))
 	backend := p.backends[0]
 	admitsAnyClient := func(policies []model.NetworkPolicy) bool {
 		return netpol.AdmitsAnyClient(policies, backend.to.Pod, backend.port, p.port.Protocol).Allowed == netpol.Yes
@@ -144,8 +144,8 @@ func (p ServicePort) fixForWrongPort(fix string) string {
 		p.port.Port, p.targetPort())
 }
 
-// anyForeignClient returns a peer that represents every pod in another namespace, and every address.
-func anyForeignClient() flowPeer {
+// anyClientOutsideNamespace returns a peer that represents every pod in another namespace, and every address.
+func anyClientOutsideNamespace() flowPeer {
 	return flowPeer{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{Namespace: "another one"}}, isAnyClient: true}
 }
 
@@ -154,7 +154,7 @@ func anyForeignClient() flowPeer {
 // label.
 func (p ServicePort) DeniesExistingPods() Outage {
 	// Continue only if the policies deny all clients outside the Service's namespace.
-	if p.explainIfClientDenied(anyForeignClient()) == "" {
+	if p.reasonIfClientDenied(anyClientOutsideNamespace()) == "" {
 		return Outage{}
 	}
 
@@ -199,14 +199,14 @@ func nearlySelects(s model.Selector, labels map[string]string) bool {
 // mayShareNamespace says that it may run in the Service's namespace.
 func (p ServicePort) DeniesProxy(mayShareNamespace func() bool) Outage {
 	if p.cluster.PolicyEngine != nil {
-		if because := p.explainIfClientDenied(p.builtinProxy("")); because != "" {
+		if because := p.reasonIfClientDenied(p.builtinProxy("")); because != "" {
 			return newOutage(model.PolicyBlocks, outageCertain, "the proxy may not connect to "+p.describeTarget()+because,
 				"`minato explain` with one of its URLs prints a policy that admits the proxy")
 		}
 		return Outage{}
 	}
 
-	because := p.explainIfClientDenied(anyForeignClient())
+	because := p.reasonIfClientDenied(anyClientOutsideNamespace())
 	// DeniesAll is reported separately, for the Service.
 	if because == "" || p.DeniesAll().Code != "" || mayShareNamespace() {
 		return Outage{}
@@ -227,13 +227,13 @@ func (p ServicePort) DeniesAPIServer() Outage {
 			continue
 		}
 		for i, origin := range p.cluster.APIServerOrigins() {
-			if because := p.explainIfClientDenied(p.clientPeer(origin)); because != "" {
+			if because := p.reasonIfClientDenied(p.clientPeer(origin)); because != "" {
 				// The outage is certain only for the most likely origin, and for a webhook that is not optional.
 				return newOutage(model.PolicyBlocksWebhook, i == 0 && !hook.Optional,
 					fmt.Sprintf("%s may not connect to the webhook %s at port %d of its pods%s", p.clientPeer(origin).name, hook.Name,
 						p.targetPort(), because),
 					p.fixForWrongPort("allow the API server's address with an ipBlock, since no selector matches it; see "+
-						p.explainCommand(explain.FromAPIServer)))
+						p.formatExplainCommand(explain.FromAPIServer)))
 			}
 		}
 	}
@@ -243,7 +243,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 // DeniesExternalClients returns an Outage if the port is exposed outside the cluster, but its pods admit no external
 // client. The port is exposed through a load balancer or a NodePort or, if routed is set, a TCPRoute or UDPRoute.
 func (p ServicePort) DeniesExternalClients(routed bool) Outage {
-	if len(p.backends) == 0 || (!routed && !isExternal(p.service)) {
+	if len(p.backends) == 0 || (!routed && !isExposedExternally(p.service)) {
 		return Outage{}
 	}
 
@@ -257,7 +257,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	}
 
 	// The zero flowPeer stands for any address outside the cluster.
-	if because := p.explainIfClientDenied(flowPeer{}); because != "" {
+	if because := p.reasonIfClientDenied(flowPeer{}); because != "" {
 		return newOutage(model.PolicyBlocksOutside, routed || len(p.service.Ports) == 1,
 			"no client outside of the cluster may connect to "+p.describeTarget()+because, fix)
 	}
@@ -266,7 +266,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	}
 
 	// Some external client is allowed. But a masqueraded client has its entry node's address, which may be denied.
-	because := p.explainIfDenied(func(v engineView) netpol.Decision {
+	because := p.reasonIfAllBackendsDenied(func(v engineView) netpol.Decision {
 		for n := range p.cluster.Snapshot.Nodes() { // checking one other node is enough
 			if n.Name != v.to.node {
 				return p.decideIngress(flowPeer{node: n.Name}, v)

@@ -70,8 +70,8 @@ func peerNamespace(p model.NetworkPolicy, peer model.PolicyPeer) string {
 	return ""
 }
 
-// selectorField returns the path of the field that selects the pods to which a policy applies.
-func selectorField(p model.NetworkPolicy) string { return cmp.Or(p.Field, "spec.podSelector") }
+// podSelectorFieldPath returns the path of the field that selects the pods to which a policy applies.
+func podSelectorFieldPath(p model.NetworkPolicy) string { return cmp.Or(p.Field, "spec.podSelector") }
 
 // findMisspelledSelectors returns a Misconfiguration for each selector of a policy that matches no pod because of a
 // typo.
@@ -88,7 +88,7 @@ func (e *Evaluator) findMisspelledSelectors(p model.NetworkPolicy) (mistakes []M
 		}
 	}
 
-	check(p.Pods, p.Namespace, selectorField(p))
+	check(p.Pods, p.Namespace, podSelectorFieldPath(p))
 	for _, d := range netpol.Directions() {
 		rules, applies := d.Rules(p)
 		if !applies {
@@ -149,7 +149,7 @@ func (ev evaluation) diagnoseMisspelledPeer(protocol model.Protocol) model.Findi
 					return model.PolicyMismatch.Findingf("a rule of %s asks for %s, but %s has %s", p.Ref(), wanted.Pods, remote.name,
 						findMisspelledLabel(wanted.Pods, peer.Pod.Labels.Known))
 				case peer.Name == "" || wanted.FQDN == "":
-				case netpol.MatchFQDN(wanted.FQDN, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(ev.policies, c.From):
+				case netpol.MatchFQDN(wanted.FQDN, peer.Name) == netpol.Yes && !netpol.ProxiesDNS(ev.candidates, c.From):
 					return model.PolicyMismatch.Findingf("%s has toFQDNs, but no rule lets Cilium see the DNS queries", p.Ref()).
 						Fixf("add `rules: {dns: [{matchPattern: \"*\"}]}` to the rule for port 53")
 				case typo.IsSimilar(wanted.FQDN, peer.Name):

@@ -132,7 +132,7 @@ func NotEnforcedFinding(p model.NetworkPolicy) model.Finding {
 // noteThirdPartyPolicies reports the third-party policies that could not be listed, or that `minato up` ignores.
 func (p *policyCheck) noteThirdPartyPolicies(reached bool) {
 	kinds := p.ThirdParty.UnreadPolicies
-	if !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 && (reached || p.blocked) {
+	if !p.IsInstance && p.PoliciesEnforced && len(kinds) > 0 && (reached || p.earlierStepDenied) {
 		p.result.NotChecked.Add(model.UncheckedPolicy.Findingf(
 			"other policy APIs, which can allow or block the connection: %s", strings.Join(kinds, ", ")))
 		p.result.RecordUnknown(model.UncheckedPolicy.Findingf(

@@ -18,10 +18,10 @@ func (p *policyCheck) probeAdvice() string {
 	return "try the real connection with --probe"
 }
 
-// recordUncertainty records why a direction may be denied although no policy is known to deny it. The reason is
+// recordPossibleDenial records why a direction may be denied although no policy is known to deny it. The reason is
 // reported only if the connection is delivered.
-func (p *policyCheck) recordUncertainty(step string, eval evaluation, protocol model.Protocol) {
-	if (step == explain.StepDNS && protocol != model.UDP) || len(eval.policies) == 0 {
+func (p *policyCheck) recordPossibleDenial(step string, eval evaluation, protocol model.Protocol) {
+	if (step == explain.StepDNS && protocol != model.UDP) || len(eval.candidates) == 0 {
 		return
 	}
 
@@ -29,26 +29,26 @@ func (p *policyCheck) recordUncertainty(step string, eval evaluation, protocol m
 	from := p.result.From
 	switch {
 	case eval.overridingPolicy.Name != "":
-		p.setUncertainty(p.probeAdvice(), "%s may deny %s, by a rule that minato does not evaluate",
+		p.setPossibleDenial(p.probeAdvice(), "%s may deny %s, by a rule that minato does not evaluate",
 			eval.overridingPolicy, traffic)
 	case eval.Allowed != netpol.Unknown:
-		p.noteAssumedRange(eval, protocol)
+		p.noteAssumedAddressRange(eval, protocol)
 	case step != explain.StepProxy && from.Assumed:
 		fix := fmt.Sprintf("name the client with --from pod/%s/NAME", from.Namespace)
-		p.setUncertainty(fix, "%s may block some clients", describePolicies(eval.Policies))
+		p.setPossibleDenial(fix, "%s may block some clients", describePolicies(eval.Policies))
 	case step != explain.StepProxy && from.Kind == explain.FromLAN && !from.Addr.IsValid():
 		fix := "give the client's address with --from ADDRESS"
-		p.setUncertainty(fix, "%s may block some clients", describePolicies(eval.Policies))
+		p.setPossibleDenial(fix, "%s may block some clients", describePolicies(eval.Policies))
 	default:
 		why := cmp.Or(cmp.Or(eval.doubts...), "that depends on labels or addresses that are not known here")
-		p.setUncertainty(p.probeAdvice(), "%s may deny %s: %s", describePolicies(eval.Policies), traffic, why)
+		p.setPossibleDenial(p.probeAdvice(), "%s may deny %s: %s", describePolicies(eval.Policies), traffic, why)
 	}
 }
 
-// setUncertainty records why the connection may be denied, and how to find out. Only the first reason is kept.
-func (p *policyCheck) setUncertainty(fix, format string, args ...any) {
+// setPossibleDenial records why the connection may be denied, and how to find out. Only the first reason is kept.
+func (p *policyCheck) setPossibleDenial(fix, format string, args ...any) {
 	finding := model.UncheckedPolicy.Findingf(format, args...).Fixf("%s", fix)
-	p.uncertainty = cmp.Or(p.uncertainty, finding)
+	p.possibleDenial = cmp.Or(p.possibleDenial, finding)
 }
 
 // checkPathToUnknownProxy records a policy that may block the client from reaching a proxy whose address is unknown.
@@ -71,7 +71,7 @@ func (p *policyCheck) checkPathToUnknownProxy(client flowPeer) {
 		names = append(names, envoyPolicy.String())
 	}
 	if len(names) > 0 {
-		p.setUncertainty(p.probeAdvice(), "%s may block the connection from %s to %s",
+		p.setPossibleDenial(p.probeAdvice(), "%s may block the connection from %s to %s",
 			names[0], client.name, p.result.ProxyName())
 	}
 }
@@ -88,7 +88,7 @@ func mayDenySomePod(p model.NetworkPolicy) bool {
 // checkDenialCertainty marks a denial as uncertain if, for every denied direction, an unevaluated rule may allow it.
 func (p *policyCheck) checkDenialCertainty(d *denial) {
 	for _, eval := range d.evaluations {
-		p.noteAssumedRange(eval, d.protocol)
+		p.noteAssumedAddressRange(eval, d.protocol)
 	}
 
 	isFinal := func(eval evaluation) bool { return eval.overridingPolicy.Name == "" }
@@ -99,8 +99,8 @@ func (p *policyCheck) checkDenialCertainty(d *denial) {
 	}
 }
 
-// noteAssumedRange notes the range that was assumed for the peer's address, if the decision depends on it.
-func (p *policyCheck) noteAssumedRange(eval evaluation, protocol model.Protocol) {
+// noteAssumedAddressRange notes the range that was assumed for the peer's address, if the decision depends on it.
+func (p *policyCheck) noteAssumedAddressRange(eval evaluation, protocol model.Protocol) {
 	if len(eval.Policies) == 0 || p.BulkMode {
 		return
 	}
@@ -114,7 +114,7 @@ func (p *policyCheck) noteAssumedRange(eval evaluation, protocol model.Protocol)
 
 	// peer points into c. Remove the assumption there, and see whether the decision changes.
 	peer.AssumedRange = netpol.Anywhere
-	dependsOnRange := note != "" && netpol.Decide(eval.policies, eval.direction, c).Allowed != eval.Allowed
+	dependsOnRange := note != "" && netpol.Decide(eval.candidates, eval.direction, c).Allowed != eval.Allowed
 	if dependsOnRange && !slices.Contains(p.result.Notes, note) {
 		p.result.Notef("%s", note)
 	}
