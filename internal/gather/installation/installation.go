@@ -48,10 +48,10 @@ type Cluster struct {
 	unreadReason string        // the reason to report when reader cannot see an object
 
 	mu          sync.Mutex
-	unreadNames map[unreadKind][]string // nil names mean that the whole resource was not read
+	unreadNames map[kindAndReason][]string // nil names mean that the whole resource was not read
 }
 
-type unreadKind struct{ kind, reason string }
+type kindAndReason struct{ kind, reason string }
 
 // The reasons for which an object is not read.
 const (
@@ -65,7 +65,7 @@ func newCluster(r source.Reader, whyUnread string) *Cluster {
 		unreadReason:  whyUnread,
 		classes:       map[string]*networkingv1.IngressClass{},
 		listedObjects: source.MemoryReader{},
-		unreadNames:   map[unreadKind][]string{},
+		unreadNames:   map[kindAndReason][]string{},
 	}
 }
 
@@ -91,7 +91,7 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 			missing = append(missing, k.Resource)
 		default:
 			// The other kinds are optional. A nil entry records that the whole resource was not read.
-			c.unreadNames[unreadKind{k.Resource, reasonForbidden}] = nil
+			c.unreadNames[kindAndReason{k.Resource, reasonForbidden}] = nil
 			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
 		}
 	}
@@ -205,7 +205,7 @@ func (c *Cluster) ConfigMap(ctx context.Context, name model.ObjectName) (ConfigM
 func (c *Cluster) MarkUnread(kind string, name model.ObjectName, why string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := unreadKind{kind, why}
+	k := kindAndReason{kind, why}
 	c.unreadNames[k] = append(c.unreadNames[k], name.String())
 }
 
@@ -229,7 +229,7 @@ func (c *Cluster) HasUnread(kind string, objects ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	names, recorded := c.unreadNames[unreadKind{kind, c.unreadReason}]
+	names, recorded := c.unreadNames[kindAndReason{kind, c.unreadReason}]
 	if recorded && names == nil {
 		return true
 	}

@@ -31,7 +31,7 @@ func (c *Cluster) Preview(ctx context.Context, class string, policy model.Ingres
 			return in.IsOneOf(source.EndpointSliceKind) || (in.IsOneOf(source.SecretKind) && in.DiffRefs == nil)
 		},
 	})
-	searchError, _ := r.searchError.Load().(string)
+	searchError, _ := r.configMapSearchError.Load().(string)
 	return Preview{Snapshot: s, ConfigMapSearchError: searchError}, err
 }
 
@@ -39,8 +39,8 @@ func (c *Cluster) Preview(ctx context.Context, class string, policy model.Ingres
 // substitutes placeholders for unreadable objects.
 type previewReader struct {
 	*Cluster
-	certificate func() (map[string][]byte, error)
-	searchError atomic.Value // see Preview.ConfigMapSearchError
+	certificate          func() (map[string][]byte, error)
+	configMapSearchError atomic.Value // see Preview.ConfigMapSearchError
 }
 
 // Each yields the objects of a query. An unreadable object is replaced by a placeholder, and an unreadable list is
@@ -56,7 +56,7 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 		return err
 	case !q.IsSingleObject():
 		// Keep the message for Preview.ConfigMapSearchError.
-		r.searchError.Store(err.Error())
+		r.configMapSearchError.Store(err.Error())
 		return nil
 	}
 

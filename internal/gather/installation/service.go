@@ -93,8 +93,8 @@ var (
 	exclusiveAnnotation = regexp.MustCompile(
 		`(?i)^external-dns\.|[/-](ips?|ipv[46]|address(es)?|loadBalancerIPs?|hostname|` +
 			`eip-allocations|pip-name|dns-label-name|load-?balancer[-.](id|name))$|^load-balancer\.hetzner\.cloud/name$`)
-	// bookkeepingAnnotation matches the annotations that tools write, or that concern only the old pods.
-	bookkeepingAnnotation = regexp.MustCompile(`helm\.sh/|^kubectl\.|argoproj\.io/|fluxcd\.io/|cattle\.io/|^kapp\.|` +
+	// droppedAnnotationPattern matches the annotations that tools write, or that concern only the old pods.
+	droppedAnnotationPattern = regexp.MustCompile(`helm\.sh/|^kubectl\.|argoproj\.io/|fluxcd\.io/|cattle\.io/|^kapp\.|` +
 		`^prometheus\.io/|ip-allocated-from-pool$|neg-status$|^kube-vip\.io/(vipHost|hwaddr)$`)
 )
 
@@ -121,7 +121,7 @@ func convertService(svc *corev1.Service, container *corev1.Container) Service {
 			if len(s.SourceRanges) == 0 && svc.Spec.Type == corev1.ServiceTypeLoadBalancer {
 				s.SourceRanges = list
 			}
-		case bookkeepingAnnotation.MatchString(key): // dropped
+		case droppedAnnotationPattern.MatchString(key): // dropped
 		case exclusiveAnnotation.MatchString(key) && !isOptionAnnotation(key, svc.Annotations[key]):
 			s.ExclusiveAnnotations = append(s.ExclusiveAnnotations, key)
 			if !strings.HasPrefix(key, "external-dns.") {

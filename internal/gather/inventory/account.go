@@ -17,9 +17,9 @@ import (
 // accountReader is a source.Reader that reads as much as the user's RBAC permissions allow. Instead of returning a
 // source.UnreadableError, it records the missing permission.
 type accountReader struct {
-	api        source.Reader
-	namespaces []string // tried one by one if a cluster-wide list is forbidden
-	usesBGP    func() bool
+	api                source.Reader
+	fallbackNamespaces []string // tried one by one if a cluster-wide list is forbidden
+	usesBGP            func() bool
 
 	mu sync.Mutex // guards the fields below while objects are being read
 	// allowedNamespaces has an entry for each resource whose cluster-wide list was forbidden. The value lists the
@@ -31,7 +31,7 @@ type accountReader struct {
 func newAccountReader(ctx context.Context, api source.Reader, namespaces []string) *accountReader {
 	return &accountReader{
 		api:                 api,
-		namespaces:          namespaces,
+		fallbackNamespaces:  namespaces,
 		allowedNamespaces:   map[string][]string{},
 		forbiddenConfigMaps: map[model.ObjectName]bool{},
 		usesBGP: sync.OnceValue(func() (uses bool) {
@@ -63,7 +63,7 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 		return nil
 	}
 
-	for _, namespace := range a.namespaces {
+	for _, namespace := range a.fallbackNamespaces {
 		q.Namespace = namespace
 		err := a.api.Each(ctx, k, q, yield)
 		if source.IsUnreadable(err) && k.IsOneOf(source.EndpointSliceKind) {

@@ -25,7 +25,7 @@ func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 		for _, o := range readRefs {
 			isHTTP := o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute
 			if isRoute(o) && isHTTP == httpPass {
-				g.assumeParents(o)
+				g.assumeParentGateways(o)
 			}
 		}
 	}
@@ -37,13 +37,13 @@ func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 	}
 
 	for _, o := range readRefs {
-		g.removeExtensions(o)
-		g.assumeGrants(o)
+		g.removeControllerSpecificFields(o)
+		g.assumeReferenceGrants(o)
 		if _, known := namespaces[o.Namespace]; !known && o.Namespace != "" {
 			namespaces[o.Namespace] = source.Namespace{Name: o.Namespace}
 		}
 		if isRoute(o) {
-			g.assumeLabels(o, namespaces)
+			g.assumeNamespaceLabels(o, namespaces)
 		}
 	}
 
@@ -53,7 +53,7 @@ func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 		u.SetAPIVersion(model.GatewayGroup + "/v1") // v1 has all fields of the older versions
 		converted, err := source.ConvertGatewayObject(u)
 		if err != nil {
-			g.unreadable = append(g.unreadable, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
+			g.conversionErrors = append(g.conversionErrors, fmt.Sprintf("%s, which minato cannot read: %v", o, err))
 			continue
 		}
 
@@ -90,8 +90,8 @@ func (g *gatewayObjects) assumeClass(name string) {
 	g.synthesize(class, map[string]any{"controllerName": controller})
 }
 
-// assumeParents synthesizes the unread parent Gateways of a route, with listeners that accept the route.
-func (g *gatewayObjects) assumeParents(route model.ObjectRef) {
+// assumeParentGateways synthesizes the unread parent Gateways of a route, with listeners that accept the route.
+func (g *gatewayObjects) assumeParentGateways(route model.ObjectRef) {
 	for _, p := range g.spec(route).objectList("parentRefs") {
 		parent := p.asObjectRef(model.KindGateway, route.Namespace)
 		_, hasGroup := p["group"]
@@ -121,8 +121,8 @@ func (g *gatewayObjects) assumeParents(route model.ObjectRef) {
 
 // These patterns guess the protocol of a listener from its name or port. Any other name may mean either protocol.
 var (
-	secureListener = regexp.MustCompile(`https|secure|tls|ssl|443`)
-	plainListener  = regexp.MustCompile(`http|^web$|80`)
+	httpsListenerPattern = regexp.MustCompile(`https|secure|tls|ssl|443`)
+	httpListenerPattern  = regexp.MustCompile(`http|^web$|80`)
 )
 
 // assumeListeners adds the listeners that a parentRef needs to the spec of a synthesized Gateway, and points the
@@ -179,14 +179,14 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 			port++
 		}
 		addListener(protocol, port)
-	case secureListener.MatchString(hint):
+	case httpsListenerPattern.MatchString(hint):
 		if !hasPort {
 			port = 443
 		}
 		addListener("HTTPS", port)
 	case hasPort:
 		addListener("HTTP", port)
-	case plainListener.MatchString(hint):
+	case httpListenerPattern.MatchString(hint):
 		addListener("HTTP", 80)
 	default:
 		// Nothing hints at the protocol, so attach the route to both listeners.
@@ -196,9 +196,9 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	}
 }
 
-// assumeGrants synthesizes a ReferenceGrant for each reference of an object into a namespace whose grants were not
+// assumeReferenceGrants synthesizes a ReferenceGrant for each reference of an object into a namespace whose grants were not
 // read.
-func (g *gatewayObjects) assumeGrants(from model.ObjectRef) {
+func (g *gatewayObjects) assumeReferenceGrants(from model.ObjectRef) {
 	assume := func(to model.ObjectRef, group string) {
 		if to.Namespace == from.Namespace {
 			return
@@ -235,9 +235,9 @@ func (g *gatewayObjects) assumeGrants(from model.ObjectRef) {
 	}
 }
 
-// assumeLabels gives the namespace of a route the labels that the listeners of its parents require, if the Namespace
+// assumeNamespaceLabels gives the namespace of a route the labels that the listeners of its parents require, if the Namespace
 // was not read.
-func (g *gatewayObjects) assumeLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
+func (g *gatewayObjects) assumeNamespaceLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
 	name := route.Namespace
 	why := g.unseenReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})
 	if why == "" {

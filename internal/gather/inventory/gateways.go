@@ -80,10 +80,10 @@ func (n jsonObject) asObjectRef(kind, namespace string) model.ObjectRef {
 // gatewayObjects collects the Gateway API objects before they go into the snapshot. It synthesizes the ones that could
 // not be read, and removes the parts that only another controller understands.
 type gatewayObjects struct {
-	objects      map[model.ObjectRef]*unstructured.Unstructured
-	unseenReason UnseenReasonFunc
-	assumptions  map[model.ObjectRef]facts.Assumption
-	unreadable   []string
+	objects          map[model.ObjectRef]*unstructured.Unstructured
+	unseenReason     UnseenReasonFunc
+	assumptions      map[model.ObjectRef]facts.Assumption
+	conversionErrors []string
 }
 
 func (g *gatewayObjects) add(u *unstructured.Unstructured) {
@@ -127,9 +127,9 @@ func (g *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
 
 func isRoute(o model.ObjectRef) bool { return strings.HasSuffix(o.Kind, "Route") }
 
-// removeExtensions records the settings of an object that only another controller understands. It removes the ones
+// removeControllerSpecificFields records the settings of an object that only another controller understands. It removes the ones
 // that would make minato reject a route rule.
-func (g *gatewayObjects) removeExtensions(o model.ObjectRef) {
+func (g *gatewayObjects) removeControllerSpecificFields(o model.ObjectRef) {
 	spec := g.spec(o)
 	markUnchecked := func(what string) { g.addAssumptionf(o, "%s of %s, which only its controller can apply", what, o) }
 	isMinatoParent := func(p jsonObject) bool { return g.belongsToMinato(p.asObjectRef(model.KindGateway, o.Namespace)) }

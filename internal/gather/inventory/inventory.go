@@ -85,7 +85,7 @@ type collector struct {
 	nginxClasses          map[string]*source.IngressClassObject // the classes of ingress-nginx
 	classesWithParameters []*networkingv1.IngressClass          // minato's classes only
 	gateways              gatewayObjects
-	poolNamespace         string // empty if there is no IPAddressPool
+	addressPoolNamespace  string // empty if there is no IPAddressPool
 }
 
 func newCollector(from source.Reader, pods *podlookup.Lookup, unseen UnseenReasonFunc) *collector {
@@ -140,23 +140,23 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 			b.GatewayAPI.Replace(c.gateways.completeAndConvert(c.namespaces))
 			c.setParameters(ctx, b)
 			b.Namespaces.Replace(slices.Collect(maps.Values(c.namespaces)))
-			b.LoadBalancing.PoolNamespace = c.poolNamespace
+			b.LoadBalancing.PoolNamespace = c.addressPoolNamespace
 		},
 	})
 	if err != nil {
 		return err
 	}
 
-	if c.poolNamespace == "" { // without pools, any other load balancer may be in use
+	if c.addressPoolNamespace == "" { // without pools, any other load balancer may be in use
 		s = s.Edit(func(e *model.Editor) { e.SetLoadBalancing(nil) })
 	}
 
 	dns := cmp.Or(s.DNS, &model.DNSConfig{})
-	c.Snapshot = c.adjustForControllers(s)
+	c.Snapshot = c.adjustIngressProtection(s)
 	c.Domain = kube.CorefileDomain(dns.Corefile, dns.Custom)
 	c.DNSService = cmp.Or(c.DNSService, model.DNSService)
 
-	c.SkippedObjects = c.gateways.unreadable
+	c.SkippedObjects = c.gateways.conversionErrors
 	for _, a := range s.Quarantined {
 		c.SkippedObjects = append(c.SkippedObjects,
 			fmt.Sprintf("%s %s, which minato cannot read: %s", a.Object.Kind, a.Object.Name, a.Failure))
@@ -198,9 +198,9 @@ func (c *collector) recordObject(k source.Kind, o source.Object) {
 	case *unstructured.Unstructured:
 		if k.IsGatewayAPI() {
 			c.gateways.add(o)
-		} else if k.Name == "IPAddressPool" && c.poolNamespace != metallb.PoolConfigNamespace {
+		} else if k.Name == "IPAddressPool" && c.addressPoolNamespace != metallb.PoolConfigNamespace {
 			// If several namespaces have pools, PoolConfigNamespace wins.
-			c.poolNamespace = o.GetNamespace()
+			c.addressPoolNamespace = o.GetNamespace()
 		}
 	}
 }

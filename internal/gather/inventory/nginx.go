@@ -49,9 +49,9 @@ func (c *collector) isMinatoClass(class string) bool {
 	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
 }
 
-// adjustForControllers returns a snapshot in which only the Ingresses of other controllers are marked TakenOver. Those
+// adjustIngressProtection returns a snapshot in which only the Ingresses of other controllers are marked TakenOver. Those
 // controllers may support access protection that minato does not, so their Ingresses do not fail closed.
-func (c *collector) adjustForControllers(s *model.Snapshot) *model.Snapshot {
+func (c *collector) adjustIngressProtection(s *model.Snapshot) *model.Snapshot {
 	return s.Edit(func(e *model.Editor) {
 		for i := range s.Ingresses() {
 			changed := *i

@@ -49,7 +49,7 @@ func FromCluster(ctx context.Context, client kube.API, namespaces []string) (*In
 // look like a misconfiguration.
 func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
 	c.ForbiddenResources = slices.Sorted(maps.Keys(account.allowedNamespaces))
-	visible := slices.DeleteFunc(slices.Clone(account.namespaces), func(n string) bool {
+	visible := slices.DeleteFunc(slices.Clone(account.fallbackNamespaces), func(n string) bool {
 		return !account.canReadServices(n)
 	})
 	if !account.canReadServices("") {
@@ -70,7 +70,7 @@ func (c *collector) dropPartialData(b *source.Batch, account *accountReader) {
 	}
 	if slices.ContainsFunc(c.ForbiddenResources, IsMetalLBResource) {
 		// The MetalLB configuration is incomplete, so behave as if there were no pools.
-		c.poolNamespace = ""
+		c.addressPoolNamespace = ""
 	}
 }
 

@@ -79,7 +79,7 @@ func (s *Set) buildCluster() error {
 	for _, o := range s.objects {
 		addNamespace(o.namespace)
 		if o.workload != nil {
-			s.startPods(o, a)
+			s.addRunningPods(o, a)
 		}
 		if len(s.Objects) > maxObjects {
 			return fmt.Errorf("the manifests make more than the limit of %d pods", maxObjects)
@@ -238,7 +238,7 @@ func familyOf(ip string) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-func pickByFamily[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
+func ipv4OrIPv6[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
 	if family == corev1.IPv6Protocol {
 		return ipv6
 	}
@@ -255,12 +255,12 @@ func (a *allocator) allocate(svc *corev1.Service) {
 	setFamilies(spec)
 	for i, family := range spec.IPFamilies {
 		if i >= len(spec.ClusterIPs) && spec.ClusterIP != corev1.ClusterIPNone {
-			spec.ClusterIPs = append(spec.ClusterIPs, a.nextAddress(pickByFamily(family, servicesIPv4, servicesIPv6)))
+			spec.ClusterIPs = append(spec.ClusterIPs, a.nextAddress(ipv4OrIPv6(family, servicesIPv4, servicesIPv6)))
 		}
 		if spec.Type == corev1.ServiceTypeLoadBalancer {
 			ip := spec.LoadBalancerIP
 			if validateIP(ip) != nil || familyOf(ip) != family {
-				ip = a.nextAddress(pickByFamily(family, balancersIPv4, balancersIPv6))
+				ip = a.nextAddress(ipv4OrIPv6(family, balancersIPv4, balancersIPv6))
 			}
 			svc.Status.LoadBalancer.Ingress = append(svc.Status.LoadBalancer.Ingress,
 				corev1.LoadBalancerIngress{IP: ip, IPMode: new(corev1.LoadBalancerIPModeVIP)})
@@ -312,6 +312,6 @@ func setFamilies(spec *corev1.ServiceSpec) {
 	spec.IPFamilyPolicy = cmp.Or(spec.IPFamilyPolicy, &policy)
 	if *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack && len(spec.IPFamilies) == 1 {
 		// Add the other family. The arguments are swapped on purpose.
-		spec.IPFamilies = append(spec.IPFamilies, pickByFamily(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
+		spec.IPFamilies = append(spec.IPFamilies, ipv4OrIPv6(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
 	}
 }

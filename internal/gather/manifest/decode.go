@@ -107,7 +107,7 @@ func (s *Set) readObject(o *object, discovered bool) {
 		if json.Unmarshal(h.Items, &items) != nil {
 			report("the items of a List must be an array", false)
 		}
-		if strings.Count(o.path, "items") > 8 {
+		if strings.Count(o.fieldPrefix, "items") > 8 {
 			report("the Lists are nested too deeply", false)
 			return
 		}
@@ -115,11 +115,11 @@ func (s *Set) readObject(o *object, discovered bool) {
 		// The items of a typed list, such as ServiceList, may omit their kind and apiVersion.
 		for i, item := range items {
 			s.readObject(&object{
-				objectKey:  objectKey{kind: strings.TrimSuffix(o.kind, "List")},
-				apiVersion: o.apiVersion,
-				doc:        o.doc,
-				path:       fmt.Sprintf("%sitems[%d].", o.path, i),
-				json:       item,
+				objectKey:   objectKey{kind: strings.TrimSuffix(o.kind, "List")},
+				apiVersion:  o.apiVersion,
+				doc:         o.doc,
+				fieldPrefix: fmt.Sprintf("%sitems[%d].", o.fieldPrefix, i),
+				json:        item,
 			}, false)
 		}
 	default:

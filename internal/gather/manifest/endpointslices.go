@@ -97,7 +97,7 @@ func (b *sliceBuilder) addPods(pods []*pod) {
 			}
 
 			e := discoveryv1.Endpoint{
-				Addresses:  []string{pickByFamily(family, p.Status.PodIPs[0].IP, p.Status.PodIPs[1].IP)},
+				Addresses:  []string{ipv4OrIPv6(family, p.Status.PodIPs[0].IP, p.Status.PodIPs[1].IP)},
 				Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true), Terminating: new(false)},
 				TargetRef:  &corev1.ObjectReference{Kind: "Pod", Namespace: p.Namespace, Name: p.Name},
 				NodeName:   new(nodeName),

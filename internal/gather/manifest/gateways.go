@@ -210,33 +210,33 @@ func refNamespace(namespace *gatewayv1.Namespace, referrer *object) string {
 // name.
 func (e *UnrenderedSources) MayExistReason(ref model.ObjectRef) string {
 	key := objectKey{ref.Kind, ref.Namespace, ref.Name}
-	if o := e.set.byKey[key]; o != nil && (o.doc != nil || o.borrowed) {
+	if o := e.set.byKey[key]; o != nil && (o.doc != nil || o.fromOtherRoot) {
 		if o.rejected {
 			return "it has an error"
 		}
 		return ""
 	}
-	if reason, ok := e.unseenReasons[ref]; ok {
+	if reason, ok := e.mayExistReasons[ref]; ok {
 		return reason
 	}
 
 	// A source that matches the name is the best reason. Otherwise assume that the object is deployed separately, unless
 	// the reference looks like a mistake.
-	reason := e.explainByName(key).Text
+	reason := e.findSourceMatchingName(key).Text
 	if !e.isLikelyWrongReference(ref) {
 		reason = cmp.Or(reason, "it is not in the files")
 	}
 
-	e.unseenReasons[ref] = reason
+	e.mayExistReasons[ref] = reason
 	return reason
 }
 
 // isLikelyWrongReference reports whether the other objects in the files suggest that a reference to a missing object is
 // a mistake, for example because an object has a similar name, or the same name in another namespace.
 func (e *UnrenderedSources) isLikelyWrongReference(ref model.ObjectRef) bool {
-	mayBeCreated := e.explainByNamespace(ref.Namespace).Text != ""
+	mayBeCreated := e.findSourceForNamespace(ref.Namespace).Text != ""
 	for key, o := range e.set.byKey {
-		isSynthetic := o.doc == nil && !o.borrowed
+		isSynthetic := o.doc == nil && !o.fromOtherRoot
 		if isSynthetic || ref.Kind == "Namespace" {
 			continue
 		}
@@ -245,14 +245,14 @@ func (e *UnrenderedSources) isLikelyWrongReference(ref model.ObjectRef) bool {
 		switch {
 		case ref.Kind == model.KindReferenceGrant:
 			// A ReferenceGrant is usually deployed together with the objects in its namespace.
-			if sameNamespace && !o.borrowed {
+			if sameNamespace && !o.fromOtherRoot {
 				return true
 			}
 		case key.kind != ref.Kind:
 			continue
 		case sameNamespace:
 			// A root that defines one Gateway in a namespace probably defines all that its routes need there.
-			definesGateways := ref.Kind == model.KindGateway && !o.borrowed && e.set.Root != ""
+			definesGateways := ref.Kind == model.KindGateway && !o.fromOtherRoot && e.set.Root != ""
 			if isSimilar(key.name, ref.Name) || (definesGateways && !mayBeCreated) {
 				return true
 			}
@@ -274,10 +274,10 @@ func (s *Set) recordSecret(o *object) {
 	}
 
 	if o.apiVersion == "v1" && o.kind == "Secret" {
-		s.secrets[objectKey{o.kind, o.namespace, o.name}] = nil
+		s.certificatesBySecret[objectKey{o.kind, o.namespace, o.name}] = nil
 		s.declaredSecrets = append(s.declaredSecrets, o)
 	} else if o.apiGroup() == "cert-manager.io" && o.kind == "Certificate" {
-		s.secrets[objectKey{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
+		s.certificatesBySecret[objectKey{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
 	}
 }
 
@@ -294,7 +294,7 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 			for _, c := range ptr.Deref(l.TLS, gatewayv1.ListenerTLSConfig{}).CertificateRefs {
 				ref := model.ListenerRef{Owner: owner, Name: string(l.Name)}
 				secret := objectKey{"Secret", refNamespace(c.Namespace, o), string(c.Name)}
-				certificate, known := s.secrets[secret]
+				certificate, known := s.certificatesBySecret[secret]
 				isDeclared := known && certificate == nil
 				if ptr.Deref(c.Kind, "Secret") != "Secret" || isDeclared {
 					continue

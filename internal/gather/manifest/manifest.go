@@ -45,16 +45,16 @@ type Set struct {
 	// ThirdParty holds the policies and routes of third-party APIs.
 	ThirdParty thirdparty.Input
 
-	defaultNamespace  string
-	objectCount       int // counts objects of all kinds
-	objects           []*object
-	byKey             map[objectKey]*object
-	operatorResources map[string][]*object // custom resources that may create pods and Services, by namespace
-	podsByNamespace   map[string][]*pod
-	podsByLabel       map[label][]*pod
-	rbac              rbacIndex
-	allocator         *allocator
-	secrets           map[objectKey]*object // nil for a declared Secret; otherwise the Certificate that creates it
+	defaultNamespace     string
+	objectCount          int // counts objects of all kinds
+	objects              []*object
+	byKey                map[objectKey]*object
+	operatorResources    map[string][]*object // custom resources that may create pods and Services, by namespace
+	podsByNamespace      map[string][]*pod
+	podsByLabel          map[label][]*pod
+	rbac                 rbacIndex
+	allocator            *allocator
+	certificatesBySecret map[objectKey]*object // nil for a declared Secret; otherwise the Certificate that creates it
 
 	declaredSecrets      []*object
 	unsupportedResources []*object // all custom resources that minato does not read
@@ -77,18 +77,18 @@ func (k objectKey) String() string {
 // object is an object read from the manifests, or a synthetic one such as the pod of a pod template.
 type object struct {
 	objectKey
-	apiVersion string
-	doc        *document.Document // nil if the object is synthetic or borrowed
-	path       string             // field path within the document, such as "items[2]."
-	json       []byte
-	meta       metav1.ObjectMeta
-	typed      runtime.Object     // nil for a custom resource that minato does not read
-	thirdParty *thirdparty.Object // nil unless package thirdparty reads it
-	workload   *workload          // nil if it has no pod template
-	variables  []variableField
-	rejected   bool // the API server would reject it
-	borrowed   bool // it belongs to another root
-	reported   bool // a problem was reported for it
+	apiVersion    string
+	doc           *document.Document // nil if the object is synthetic or borrowed
+	fieldPrefix   string             // field path within the document, such as "items[2]."
+	json          []byte
+	meta          metav1.ObjectMeta
+	typed         runtime.Object     // nil for a custom resource that minato does not read
+	thirdParty    *thirdparty.Object // nil unless package thirdparty reads it
+	workload      *workload          // nil if it has no pod template
+	variables     []variableField
+	rejected      bool // the API server would reject it
+	fromOtherRoot bool // it belongs to another root
+	hasProblem    bool // a problem was reported for it
 }
 
 // FormatPosition returns "file:line" for a field such as "spec.ports[1].targetPort", followed by the Helm template in
@@ -157,13 +157,13 @@ func (o *object) locateField(field string) Position {
 	if o.doc == nil {
 		return Position{}
 	}
-	return o.doc.Locate(o.path + field)
+	return o.doc.Locate(o.fieldPrefix + field)
 }
 
 // Warn adds a warning about an object in the files. It does nothing if the object already has a problem, because that
 // problem is the likely cause.
 func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
-	if o := s.byKey[objectKey{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.reported {
+	if o := s.byKey[objectKey{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.hasProblem {
 		s.reportWarning(o, "", reason)
 	}
 }
@@ -176,7 +176,7 @@ func (s *Set) reportWarning(o *object, field, reason string) {
 // reportProblem records an error or a warning about a field of an object. An error on a line that contains "{{" is
 // reported as an unrendered template instead.
 func (s *Set) reportProblem(o *object, field, reason string, warning bool) {
-	o.reported = true
+	o.hasProblem = true
 
 	position := o.locateField(field)
 	if !warning && (strings.Contains(position.Text, "{{") || reason == document.ReasonUnrendered) {

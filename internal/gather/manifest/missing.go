@@ -36,7 +36,7 @@ var configKindSuffixes = []string{
 func (s *Set) readCustomResource(o *object) {
 	in, ok := source.LookupInput(schema.FromAPIVersionAndKind(o.apiVersion, o.kind))
 	if ok && !in.IsGatewayAPI() {
-		s.readSnapshotInput(o, in)
+		s.readSupportedCustomResource(o, in)
 		return
 	}
 
@@ -65,9 +65,9 @@ func (s *Set) readCustomResource(o *object) {
 	}
 }
 
-// readSnapshotInput reads a custom resource that minato itself consumes. An invalid field is only a warning, because
+// readSupportedCustomResource reads a custom resource that minato itself consumes. An invalid field is only a warning, because
 // the cluster may have a different version of the CRD.
-func (s *Set) readSnapshotInput(o *object, in source.Input) {
+func (s *Set) readSupportedCustomResource(o *object, in source.Input) {
 	u := &unstructured.Unstructured{Object: document.DecodeLenient[map[string]any](o.json)}
 	u.SetAPIVersion(o.apiVersion)
 	u.SetKind(o.kind)
@@ -110,11 +110,11 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	}
 
 	// The selector matches no pod in the namespace. Variables or another root may supply the pods.
-	if why := cmp.Or(e.set.Placeholders.explainSelector(svc), e.explainPodsInOtherRoot(svc)); why.Text != "" {
+	if why := cmp.Or(e.set.Placeholders.findPossiblySelectedWorkload(svc), e.findPodsInOtherRoot(svc)); why.Text != "" {
 		return why
 	}
 	if others := e.set.matchingPods(svc.Spec.Selector); len(others) > 0 { // the namespace is likely to be wrong
-		return cmp.Or(e.explainByRelease(namespace, slices.Collect(maps.Values(svc.Spec.Selector))...),
+		return cmp.Or(e.findReleaseMatchingWords(namespace, slices.Collect(maps.Values(svc.Spec.Selector))...),
 			e.explainNamespaceMismatch(namespace, others[0].Namespace))
 	}
 	if rejected := e.rejectedWorkload(namespace); rejected != "" {
@@ -128,7 +128,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		if len(missing) == 1 && p.hasMisspelledLabel(missing[0]) {
 			return model.Finding{} // a typo
 		}
-		if len(missing) < len(svc.Spec.Selector) && e.mayAddLabels(p, missing) {
+		if len(missing) < len(svc.Spec.Selector) && e.podMayLabelItself(p, missing) {
 			return uncheckedFinding("%s may change the labels of pods, and may add %s while it runs",
 				p.owner.objectKey, missing[0].key)
 		}
@@ -140,7 +140,7 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		}
 	}
 
-	if c := likeliestOwner(e.set.operatorResources[namespace], svc.Spec.Selector, nearMisses); c != nil {
+	if c := likeliestPodOwner(e.set.operatorResources[namespace], svc.Spec.Selector, nearMisses); c != nil {
 		return uncheckedFinding("an operator may make its pods for %s", c.objectKey)
 	}
 
@@ -152,29 +152,29 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	// After a near miss, only a release named after the missing label counts. Otherwise any source of pods will do.
 	switch {
 	case len(nearMisses) > 0:
-		return e.explainByRelease(namespace, values...)
-	case e.explainByNamespace(namespace).Text != "":
-		return cmp.Or(e.explainByRelease(namespace, name), e.explainByNamespace(namespace))
+		return e.findReleaseMatchingWords(namespace, values...)
+	case e.findSourceForNamespace(namespace).Text != "":
+		return cmp.Or(e.findReleaseMatchingWords(namespace, name), e.findSourceForNamespace(namespace))
 	case namespace == metav1.NamespaceSystem:
 		return uncheckedFinding("its pods may be those of the cluster itself")
 	case len(e.set.declaredPods(namespace))+len(e.set.operatorResources[namespace]) == 0:
 		return uncheckedFinding("the files have no pods in namespace %s", namespace)
 	}
-	return e.explainByCreator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
+	return e.findPossibleCreator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
 }
 
-// likeliestOwner returns the custom resource that suggests the most labels of a selector, or nil. If nearMisses is not
+// likeliestPodOwner returns the custom resource that suggests the most labels of a selector, or nil. If nearMisses is not
 // empty, the resource must suggest at least one of those labels.
-func likeliestOwner(resources []*object, selector map[string]string, nearMisses []label) (best *object) {
+func likeliestPodOwner(resources []*object, selector map[string]string, nearMisses []label) (best *object) {
 	bestScore := 0
 	for _, c := range resources {
 		score := 0
 		for k, v := range selector {
-			if c.suggestsLabel(label{k, v}) {
+			if c.operatorMaySetLabel(label{k, v}) {
 				score++
 			}
 		}
-		if score > bestScore && (len(nearMisses) == 0 || slices.ContainsFunc(nearMisses, c.suggestsLabel)) {
+		if score > bestScore && (len(nearMisses) == 0 || slices.ContainsFunc(nearMisses, c.operatorMaySetLabel)) {
 			best = c
 			bestScore = score
 		}
@@ -186,9 +186,9 @@ func likeliestOwner(resources []*object, selector map[string]string, nearMisses 
 // if the Service is in the files, or if its absence looks like a mistake.
 func (e *UnrenderedSources) ExplainMissingService(namespace, name string) model.Finding {
 	fallback := cmp.Or(
-		e.explainByOperator(namespace, name),
-		e.explainByNamespace(namespace),
-		e.explainByRBAC(namespace, "it", "services"),
+		e.findOperatorCreatingService(namespace, name),
+		e.findSourceForNamespace(namespace),
+		e.findWorkloadAllowedToCreate(namespace, "it", "services"),
 	)
 	return e.explainMissingObject(objectKey{"Service", namespace, name}, fallback)
 }
@@ -204,7 +204,7 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 		return model.Finding{}
 	}
 
-	if why := e.explainByName(missing); why.Text != "" {
+	if why := e.findSourceMatchingName(missing); why.Text != "" {
 		return why
 	}
 
@@ -213,8 +213,8 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 	hasSiblings := false
 	hasSimilarName := false
 	otherNamespace := ""
-	for _, o := range e.relatedObjects(missing) {
-		isDeclared := o.doc != nil || o.borrowed
+	for _, o := range e.objectsWithSameNameOrNamespace(missing) {
+		isDeclared := o.doc != nil || o.fromOtherRoot
 		if isDeclared && o.namespace == missing.namespace && isSimilar(o.name, missing.name) {
 			hasSimilarName = true
 		}
@@ -233,19 +233,19 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 	case hasSimilarName:
 		return model.Finding{}
 	case otherNamespace != "":
-		return cmp.Or(e.explainByOperator(missing.namespace, missing.name), e.explainByNamespace(missing.namespace),
+		return cmp.Or(e.findOperatorCreatingService(missing.namespace, missing.name), e.findSourceForNamespace(missing.namespace),
 			e.explainNamespaceMismatch(missing.namespace, otherNamespace))
 	}
 
-	fallback = cmp.Or(e.explainBySimilarRelease(missing.namespace, missing.name), fallback)
+	fallback = cmp.Or(e.findReleaseWithSimilarName(missing.namespace, missing.name), fallback)
 	if !hasSiblings && fallback.Text == "" {
 		return uncheckedFinding("the files have no %ss in namespace %s", missing.kind, missing.namespace)
 	}
 	return fallback
 }
 
-// relatedObjects returns the objects of k's kind that share either its namespace or its name.
-func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
+// objectsWithSameNameOrNamespace returns the objects of k's kind that share either its namespace or its name.
+func (e *UnrenderedSources) objectsWithSameNameOrNamespace(k objectKey) []*object {
 	if e.byPartialKey == nil {
 		e.byPartialKey = map[objectKey][]*object{}
 		for _, o := range e.set.objects {
@@ -260,13 +260,13 @@ func (e *UnrenderedSources) relatedObjects(k objectKey) []*object {
 	return slices.Concat(sameNamespace, sameName)
 }
 
-// explainByOperator looks for a custom resource whose operator may create a Service with the given name. Operators take
+// findOperatorCreatingService looks for a custom resource whose operator may create a Service with the given name. Operators take
 // Service names from a field of the resource, or derive them from its name, kind or product.
-func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Finding {
+func (e *UnrenderedSources) findOperatorCreatingService(namespace, name string) model.Finding {
 	// A resource whose name is part of the Service's name wins. Otherwise take the first one that is loosely related.
 	var owner *object
 	for _, c := range e.set.operatorResources[namespace] {
-		if hasWords(name, c.name) {
+		if containsDashedWords(name, c.name) {
 			owner = c
 			break
 		}
@@ -276,9 +276,9 @@ func (e *UnrenderedSources) explainByOperator(namespace, name string) model.Find
 
 		product := strings.ToLower(c.kind) + " " + c.apiGroup()
 		isRelatedWord := func(word string) bool {
-			return len(word) > 3 && (strings.Contains(product, word) || hasWords(c.name, word))
+			return len(word) > 3 && (strings.Contains(product, word) || containsDashedWords(c.name, word))
 		}
-		if c.suggestsLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"), isRelatedWord) {
+		if c.operatorMaySetLabel(label{value: name}) || slices.ContainsFunc(strings.Split(name, "-"), isRelatedWord) {
 			owner = c
 		}
 	}
@@ -319,23 +319,23 @@ func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.F
 			return uncheckedFinding("Argo CD deploys its endpoints only with other settings than the default ones")
 		}
 	}
-	return e.explainByCreator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
+	return e.findPossibleCreator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
 }
 
-// explainByCreator looks for an unrendered source, a custom resource or a workload that may create one of the resources
+// findPossibleCreator looks for an unrendered source, a custom resource or a workload that may create one of the resources
 // in a namespace. description names those resources in the message.
-func (e *UnrenderedSources) explainByCreator(namespace, description string, resources ...string) model.Finding {
-	if why := e.explainByNamespace(namespace); why.Text != "" {
+func (e *UnrenderedSources) findPossibleCreator(namespace, description string, resources ...string) model.Finding {
+	if why := e.findSourceForNamespace(namespace); why.Text != "" {
 		return why
 	}
 	if custom := e.set.operatorResources[namespace]; len(custom) > 0 {
 		return uncheckedFinding("an operator may make %s for %s", description, custom[0].objectKey)
 	}
-	return e.explainByRBAC(namespace, description, resources...)
+	return e.findWorkloadAllowedToCreate(namespace, description, resources...)
 }
 
-// explainByRBAC looks for a workload in a namespace whose RBAC permissions let it create one of the resources.
-func (e *UnrenderedSources) explainByRBAC(namespace, description string, resources ...string) model.Finding {
+// findWorkloadAllowedToCreate looks for a workload in a namespace whose RBAC permissions let it create one of the resources.
+func (e *UnrenderedSources) findWorkloadAllowedToCreate(namespace, description string, resources ...string) model.Finding {
 	for _, p := range e.set.declaredPods(namespace) {
 		if e.set.rbac.allowsAny(p, []string{"create"}, resources...) {
 			return uncheckedFinding("%s has the right to make %s", p.owner.objectKey, description)
@@ -389,15 +389,15 @@ func (s *Set) PodTemplatePositions(namespace, name string) (positions []string) 
 	return positions
 }
 
-// stateLabel matches "key=value" for labels that applications typically set at run time: roles, boolean flags, and keys
+// runtimeLabelPattern matches "key=value" for labels that applications typically set at run time: roles, boolean flags, and keys
 // with a domain prefix.
-var stateLabel = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
+var runtimeLabelPattern = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
 
-// mayAddLabels reports whether a pod may add the missing labels to itself at run time, as a database leader does.
-func (e *UnrenderedSources) mayAddLabels(p *pod, missing []label) bool {
+// podMayLabelItself reports whether a pod may add the missing labels to itself at run time, as a database leader does.
+func (e *UnrenderedSources) podMayLabelItself(p *pod, missing []label) bool {
 	for _, l := range missing {
 		_, hasKey := p.Labels[l.key]
-		if hasKey || !stateLabel.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/") {
+		if hasKey || !runtimeLabelPattern.MatchString(l.key+"="+l.value) || strings.HasPrefix(l.key, "app.kubernetes.io/") {
 			return false
 		}
 	}
@@ -438,8 +438,8 @@ func (p *pod) declaresAllPorts(ports []corev1.ServicePort) bool {
 	return len(ports) > 0
 }
 
-// suggestsLabel reports whether the operator of custom resource o is likely to put label l on its pods.
-func (o *object) suggestsLabel(l label) bool {
+// operatorMaySetLabel reports whether the operator of custom resource o is likely to put label l on its pods.
+func (o *object) operatorMaySetLabel(l label) bool {
 	domain, _, _ := strings.Cut(l.key, "/")
 	keyMatchesGroup := strings.HasSuffix("."+o.apiGroup(), "."+domain)
 	valueMatchesKind := len(l.value) > 2 && strings.Contains(strings.ToLower(o.kind), l.value)

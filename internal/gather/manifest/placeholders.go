@@ -50,13 +50,13 @@ var (
 	variableHintPattern = regexp.MustCompile(`[$<]|\\u003c|[A-Z_]{3}`)
 
 	// The following patterns classify fields by their dotted path. connectionKind matches object kinds.
-	verbatimField  = regexp.MustCompile(`\.(args|command|env)\.|^(stringData|binaryData|status)\.`)
-	settingField   = regexp.MustCompile(`^data\.|\.annotations\.`)
-	lowerCaseField = regexp.MustCompile(`^metadata\.name(space)?$|\.(host|hostname|service\.name)$|\.host(name)?s\.\d+$`)
-	pathField      = regexp.MustCompile(`\.path(\.value)?$`)
-	portField      = regexp.MustCompile(`\.(port|targetPort|containerPort|number)$`)
-	addressField   = regexp.MustCompile(`\.ip$|^endpoints\.\d+\.addresses\.|^spec\.addresses\.\d+\.value$`)
-	nameField      = regexp.MustCompile(`\.(labels|matchLabels|selector)\.|(\.name|Name|\.namespace|\.host|\.hostname|` +
+	unsubstitutedField          = regexp.MustCompile(`\.(args|command|env)\.|^(stringData|binaryData|status)\.`)
+	configDataOrAnnotationField = regexp.MustCompile(`^data\.|\.annotations\.`)
+	lowerCaseField              = regexp.MustCompile(`^metadata\.name(space)?$|\.(host|hostname|service\.name)$|\.host(name)?s\.\d+$`)
+	pathField                   = regexp.MustCompile(`\.path(\.value)?$`)
+	portField                   = regexp.MustCompile(`\.(port|targetPort|containerPort|number)$`)
+	addressField                = regexp.MustCompile(`\.ip$|^endpoints\.\d+\.addresses\.|^spec\.addresses\.\d+\.value$`)
+	nameField                   = regexp.MustCompile(`\.(labels|matchLabels|selector)\.|(\.name|Name|\.namespace|\.host|\.hostname|` +
 		`\.image|\.subdomain|\.key|\.value|\.controller)$|\.(hosts|hostnames|values)\.\d+$`)
 	headerValueField = regexp.MustCompile(`\.(headers|queryParams|set|add)\.\d+\.value$`)
 	connectionKind   = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
@@ -179,7 +179,7 @@ func (u *Placeholders) substituteValue(o *object, field string, value any) any {
 // quantity.
 func (u *Placeholders) substituteString(o *object, field, text string) any {
 	pattern := variablePattern
-	if settingField.MatchString(field) || pathField.MatchString(field) {
+	if configDataOrAnnotationField.MatchString(field) || pathField.MatchString(field) {
 		pattern = upperCaseVariablePattern
 	}
 	if o.doc.Discovered && lowerCaseField.MatchString(field) && !pattern.MatchString(text) {
@@ -188,7 +188,7 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 
 	written := pattern.FindString(text)
 	isFile := strings.HasPrefix(field, "data.") && strings.Contains(text, "\n")
-	if written == "" || verbatimField.MatchString(field) || isFile {
+	if written == "" || unsubstitutedField.MatchString(field) || isFile {
 		return text
 	}
 
@@ -196,7 +196,7 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 	// derived from a hash, so the same variable always gets the same value.
 	standIn := u.replaceVariables(pattern, text)
 	switch {
-	case settingField.MatchString(field):
+	case configDataOrAnnotationField.MatchString(field):
 		if !strings.Contains(text, "://") && !strings.Contains(text, "\n") {
 			standIn = ""
 		}
@@ -229,7 +229,7 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 	if standIn == "" {
 		return nil
 	}
-	if portField.MatchString(field) && !nameField.MatchString(field) && !settingField.MatchString(field) {
+	if portField.MatchString(field) && !nameField.MatchString(field) && !configDataOrAnnotationField.MatchString(field) {
 		return json.Number(standIn)
 	}
 	return standIn

@@ -42,14 +42,14 @@ func (u *Placeholders) UncertaintyReason(
 	switch {
 	case code == model.BackendMissing || field == "spec.selector": // left to UnrenderedSources
 	case code == model.RouteDetached:
-		variable = u.attachmentVariable(o, field)
+		variable = u.variableAffectingAttachment(o, field)
 	case code == model.BackendPortMissing:
 		variable = o.variableAt(field)
 		if variable == nil && u.lookupObject(cause) != nil {
 			variable = u.lookupObject(cause).variableAt("spec.ports")
 		}
 	case o.kind == "Service" && strings.HasSuffix(field, ".targetPort"):
-		variable = u.portVariable(o, strings.TrimSuffix(field, ".targetPort"))
+		variable = u.variableAffectingPort(o, strings.TrimSuffix(field, ".targetPort"))
 	default:
 		variable = o.variableAt(field)
 	}
@@ -64,9 +64,9 @@ func (u *Placeholders) lookupObject(ref model.ObjectRef) *object {
 	return u.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]
 }
 
-// portVariable returns a variable that affects a Service port, either in the port itself or in the container ports of
+// variableAffectingPort returns a variable that affects a Service port, either in the port itself or in the container ports of
 // the selected pods. It returns nil if there is none.
-func (u *Placeholders) portVariable(service *object, port string) *variableField {
+func (u *Placeholders) variableAffectingPort(service *object, port string) *variableField {
 	if value := service.variableAt(port + ".targetPort"); value != nil {
 		return value
 	}
@@ -80,9 +80,9 @@ func (u *Placeholders) portVariable(service *object, port string) *variableField
 	return service.variableAt(port)
 }
 
-// attachmentVariable returns a variable that may decide whether a route attaches to its Gateway, or nil. Variables that
+// variableAffectingAttachment returns a variable that may decide whether a route attaches to its Gateway, or nil. Variables that
 // occur in the hostnames of both are ignored, because their stand-ins match just as the real values would.
-func (u *Placeholders) attachmentVariable(route *object, field string) *variableField {
+func (u *Placeholders) variableAffectingAttachment(route *object, field string) *variableField {
 	if value := route.variableAt(field); value != nil {
 		return value
 	}
@@ -139,8 +139,8 @@ func (u *Placeholders) mayEqual(a, b string) bool {
 	return a == b || matches(a, b) || matches(b, a)
 }
 
-// explainSelector looks for a workload that svc may select once the variables have their real values.
-func (u *Placeholders) explainSelector(svc *corev1.Service) model.Finding {
+// findPossiblySelectedWorkload looks for a workload that svc may select once the variables have their real values.
+func (u *Placeholders) findPossiblySelectedWorkload(svc *corev1.Service) model.Finding {
 	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}
 	}
@@ -160,8 +160,8 @@ func (u *Placeholders) explainSelector(svc *corev1.Service) model.Finding {
 	return model.Finding{}
 }
 
-// explainObjectName looks for an object in the files that may be named k once the variables have their real values.
-func (u *Placeholders) explainObjectName(k objectKey) model.Finding {
+// findObjectPossiblyNamed looks for an object in the files that may be named k once the variables have their real values.
+func (u *Placeholders) findObjectPossiblyNamed(k objectKey) model.Finding {
 	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}
 	}

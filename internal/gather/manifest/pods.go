@@ -185,9 +185,9 @@ func (s *Set) freePodName(o *object) string {
 	return name
 }
 
-// startPods adds the pods of a workload to the cluster, running and ready. It skips a workload that is controlled by
+// addRunningPods adds the pods of a workload to the cluster, running and ready. It skips a workload that is controlled by
 // another workload in the files, because the output of `kubectl get` includes the ReplicaSets of old revisions.
-func (s *Set) startPods(o *object, a *allocator) {
+func (s *Set) addRunningPods(o *object, a *allocator) {
 	owner := metav1.GetControllerOfNoCopy(&o.meta)
 	if owner != nil && o.kind != "Pod" {
 		if parent := s.byKey[objectKey{owner.Kind, o.namespace, owner.Name}]; parent != nil && parent.workload != nil {
@@ -210,7 +210,7 @@ func (s *Set) startPods(o *object, a *allocator) {
 
 		// Register the pod so that the positions of its fields resolve to the workload's pod template.
 		key := objectKey{"Pod", p.Namespace, p.Name}
-		s.byKey[key] = &object{objectKey: key, doc: o.doc, path: o.path + o.workload.templatePath, meta: p.ObjectMeta}
+		s.byKey[key] = &object{objectKey: key, doc: o.doc, fieldPrefix: o.fieldPrefix + o.workload.templatePath, meta: p.ObjectMeta}
 		s.Objects = append(s.Objects, p)
 
 		started := &pod{Pod: p, owner: o}

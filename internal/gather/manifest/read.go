@@ -103,16 +103,16 @@ func readSets(in Input, repo *repository.Repository, clusters []*repository.Root
 
 func newSet(namespace string) *Set {
 	s := &Set{
-		defaultNamespace:  namespace,
-		byKey:             map[objectKey]*object{},
-		operatorResources: map[string][]*object{},
-		podsByNamespace:   map[string][]*pod{},
-		podsByLabel:       map[label][]*pod{},
-		Routes:            Routes{map[objectKey]objectKey{}},
-		secrets:           map[objectKey]*object{},
+		defaultNamespace:     namespace,
+		byKey:                map[objectKey]*object{},
+		operatorResources:    map[string][]*object{},
+		podsByNamespace:      map[string][]*pod{},
+		podsByLabel:          map[label][]*pod{},
+		Routes:               Routes{map[objectKey]objectKey{}},
+		certificatesBySecret: map[objectKey]*object{},
 	}
 	s.Placeholders = &Placeholders{set: s, variablesByStandIn: map[string]string{}}
-	s.Unrendered = &UnrenderedSources{set: s, unseenReasons: map[model.ObjectRef]string{}}
+	s.Unrendered = &UnrenderedSources{set: s, mayExistReasons: map[model.ObjectRef]string{}}
 	return s
 }
 
@@ -131,7 +131,7 @@ func (s *Set) readRoot(root *repository.Root) error {
 		}
 	}
 
-	s.borrowObjects(root.SharedDocuments)
+	s.addObjectsOfOtherRoots(root.SharedDocuments)
 	if err := s.buildCluster(); err != nil {
 		return err
 	}
@@ -141,9 +141,9 @@ func (s *Set) readRoot(root *repository.Root) error {
 	return nil
 }
 
-// borrowObjects adds objects that belong to other roots. Like synthetic objects, they have no position and get no
+// addObjectsOfOtherRoots adds objects that belong to other roots. Like synthetic objects, they have no position and get no
 // findings.
-func (s *Set) borrowObjects(documents []*document.Document) {
+func (s *Set) addObjectsOfOtherRoots(documents []*document.Document) {
 	// Parse them in a scratch Set, whose problems are discarded. Share the stand-ins, so that s can restore the variables.
 	others := newSet(s.defaultNamespace)
 	others.Placeholders.variablesByStandIn = s.Placeholders.variablesByStandIn
@@ -159,7 +159,7 @@ func (s *Set) borrowObjects(documents []*document.Document) {
 		}
 		if !o.rejected && s.byKey[o.objectKey] == nil {
 			o.doc = nil
-			o.borrowed = true
+			o.fromOtherRoot = true
 			s.addObject(o)
 		}
 	}

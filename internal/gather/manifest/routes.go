@@ -85,10 +85,10 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	}
 
 	// An unrendered chart may create the route if its values or its release name contain the host's first label.
-	return e.explainBySource(func(src repository.UnrenderedSource) bool {
+	return e.findMatchingSources(func(src repository.UnrenderedSource) bool {
 		inValues := bytes.Contains(src.Values, []byte(`"`+firstLabel+".")) ||
 			bytes.Contains(src.Values, []byte("`"+firstLabel+"."))
-		inReleaseName := src.Release != "" && (hasWords(src.Release, firstLabel) || hasWords(firstLabel, src.Release))
+		inReleaseName := src.Release != "" && (containsDashedWords(src.Release, firstLabel) || containsDashedWords(firstLabel, src.Release))
 		return inValues || inReleaseName
 	})
 }

@@ -20,8 +20,8 @@ var (
 	databaseGroupPattern = regexp.MustCompile(`postgres|mysql|maria|percona|redis|valkey|dragonfly|mongo|zalan\.do`)
 )
 
-// hasWords reports whether part occurs in name as whole, dash-separated words.
-func hasWords(name, part string) bool { return strings.Contains("-"+name+"-", "-"+part+"-") }
+// containsDashedWords reports whether part occurs in name as whole, dash-separated words.
+func containsDashedWords(name, part string) bool { return strings.Contains("-"+name+"-", "-"+part+"-") }
 
 // SuggestName returns the Service or Gateway that was probably meant instead of a missing one. It returns "" if there
 // is no candidate, or if an unrendered release or a custom resource may create the missing object.
@@ -31,19 +31,19 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 	mentionsFirstWord := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
 		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), firstWord)
 	}
-	if e.set.byKey[k] != nil || e.explainByName(k).Text != "" ||
-		e.explainBySourceIn(k.namespace, mentionsFirstWord).Text != "" {
+	if e.set.byKey[k] != nil || e.findSourceMatchingName(k).Text != "" ||
+		e.findMatchingSourcesIn(k.namespace, mentionsFirstWord).Text != "" {
 		return ""
 	}
 
 	for _, o := range e.set.objects {
-		if o.kind != k.kind || (o.doc == nil && !o.borrowed) {
+		if o.kind != k.kind || (o.doc == nil && !o.fromOtherRoot) {
 			continue
 		}
 
 		differsByAffix := o.namespace == k.namespace && trimServiceAffix(o.name) == trimServiceAffix(k.name)
 		inOtherNamespace := o.name == k.name && e.isWrongNamespace(o, k.namespace)
-		if !differsByAffix && !inOtherNamespace && !e.isUnroutedServiceLike(o, k) {
+		if !differsByAffix && !inOtherNamespace && !e.isUnusedServiceWithSimilarName(o, k) {
 			continue
 		}
 
@@ -52,7 +52,7 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 			if differsByAffix && databaseGroupPattern.MatchString(resource.apiGroup()) {
 				return false
 			}
-			return hasWords(k.name, resource.name) || hasWords(k.name, strings.ToLower(resource.kind))
+			return containsDashedWords(k.name, resource.name) || containsDashedWords(k.name, strings.ToLower(resource.kind))
 		}
 		if !slices.ContainsFunc(e.set.operatorResources[k.namespace], mayCreateMissing) {
 			return o.objectKey.String()
@@ -65,9 +65,9 @@ func trimServiceAffix(name string) string {
 	return serviceAffixPattern.ReplaceAllString(name, "")
 }
 
-// isUnroutedServiceLike reports whether o is a Service that no route uses, in the namespace of the missing Service and
+// isUnusedServiceWithSimilarName reports whether o is a Service that no route uses, in the namespace of the missing Service and
 // with a name that overlaps the missing name.
-func (e *UnrenderedSources) isUnroutedServiceLike(o *object, missing objectKey) bool {
+func (e *UnrenderedSources) isUnusedServiceWithSimilarName(o *object, missing objectKey) bool {
 	if missing.kind != "Service" || o.namespace != missing.namespace {
 		return false
 	}
@@ -75,10 +75,10 @@ func (e *UnrenderedSources) isUnroutedServiceLike(o *object, missing objectKey) 
 		return false
 	}
 
-	if hasWords(missing.name, o.name) {
+	if containsDashedWords(missing.name, o.name) {
 		return true
 	}
-	if hasWords(o.name, missing.name) {
+	if containsDashedWords(o.name, missing.name) {
 		return o.doc != nil && o.doc.Chart != nil // charts add words such as the release name
 	}
 	return strings.HasPrefix(o.name, missing.name)

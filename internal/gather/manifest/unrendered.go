@@ -22,7 +22,7 @@ import (
 // Its Explain methods return a Finding that says why a missing object may still exist, and how to check. They return
 // the zero Finding if there is no such reason.
 type UnrenderedSources struct {
-	unseenReasons        map[model.ObjectRef]string // cached results of MayExistReason
+	mayExistReasons      map[model.ObjectRef]string // cached results of MayExistReason
 	byPartialKey         map[objectKey][]*object    // index by kind and name, and by kind and namespace
 	set                  *Set
 	root                 *repository.Root
@@ -37,20 +37,20 @@ func uncheckedFinding(format string, args ...any) model.Finding {
 	return model.UncheckedObject.Findingf(format, args...).Fixf("ask the cluster with --context")
 }
 
-// explainByName looks for a source that the missing object's name points to: an unrendered release, an object whose
+// findSourceMatchingName looks for a source that the missing object's name points to: an unrendered release, an object whose
 // name contains a variable, or another root.
-func (e *UnrenderedSources) explainByName(k objectKey) model.Finding {
-	return cmp.Or(e.explainByRelease(k.namespace, k.name), e.set.Placeholders.explainObjectName(k),
-		e.explainByOtherRoot(func(other *Set) bool {
-			return other.Has(k.kind, k.namespace, k.name) || other.Unrendered.explainByRelease(k.namespace, k.name).Text != ""
+func (e *UnrenderedSources) findSourceMatchingName(k objectKey) model.Finding {
+	return cmp.Or(e.findReleaseMatchingWords(k.namespace, k.name), e.set.Placeholders.findObjectPossiblyNamed(k),
+		e.findMatchingOtherRoot(func(other *Set) bool {
+			return other.Has(k.kind, k.namespace, k.name) || other.Unrendered.findReleaseMatchingWords(k.namespace, k.name).Text != ""
 		}))
 }
 
-// explainPodsInOtherRoot looks for another root that deploys, or may deploy, the pods selected by svc.
-func (e *UnrenderedSources) explainPodsInOtherRoot(svc *corev1.Service) model.Finding {
+// findPodsInOtherRoot looks for another root that deploys, or may deploy, the pods selected by svc.
+func (e *UnrenderedSources) findPodsInOtherRoot(svc *corev1.Service) model.Finding {
 	values := slices.Collect(maps.Values(svc.Spec.Selector))
-	return e.explainByOtherRoot(func(other *Set) bool {
-		return len(other.selectedPods(svc)) > 0 || other.Unrendered.explainByRelease(svc.Namespace, values...).Text != ""
+	return e.findMatchingOtherRoot(func(other *Set) bool {
+		return len(other.selectedPods(svc)) > 0 || other.Unrendered.findReleaseMatchingWords(svc.Namespace, values...).Text != ""
 	})
 }
 
@@ -66,14 +66,14 @@ func (e *UnrenderedSources) explainNamespaceMismatch(a, b string) model.Finding 
 
 // isWrongNamespace reports whether a reference that has o's name but another namespace is probably meant for o.
 func (e *UnrenderedSources) isWrongNamespace(o *object, referenced string) bool {
-	if o.borrowed && referenced == e.set.defaultNamespace {
+	if o.fromOtherRoot && referenced == e.set.defaultNamespace {
 		return false
 	}
 	return e.explainNamespaceMismatch(o.namespace, referenced).Text == ""
 }
 
-// explainByOtherRoot names the first other root that matches and that can be deployed together with this one.
-func (e *UnrenderedSources) explainByOtherRoot(matches func(*Set) bool) model.Finding {
+// findMatchingOtherRoot names the first other root that matches and that can be deployed together with this one.
+func (e *UnrenderedSources) findMatchingOtherRoot(matches func(*Set) bool) model.Finding {
 	for _, other := range e.allSets {
 		if other != e.set && matches(other) && !other.Unrendered.root.ConflictsWith(e.root) {
 			return uncheckedFinding("see %s: that root is checked apart, but may be deployed too", other.Root)
@@ -82,13 +82,13 @@ func (e *UnrenderedSources) explainByOtherRoot(matches func(*Set) bool) model.Fi
 	return model.Finding{}
 }
 
-// explainByRelease looks for an unrendered source whose release name is part of one of the words, or whose values
+// findReleaseMatchingWords looks for an unrendered source whose release name is part of one of the words, or whose values
 // contain one of them. Charts usually embed the whole release name in the names of their objects.
-func (e *UnrenderedSources) explainByRelease(namespace string, words ...string) model.Finding {
-	return e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
+func (e *UnrenderedSources) findReleaseMatchingWords(namespace string, words ...string) model.Finding {
+	return e.findMatchingSourcesIn(namespace, func(src repository.UnrenderedSource) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
-			return (src.Release != "" && hasWords(word, src.Release)) ||
-				(len(word) > 2 && hasValue(src.Values, word))
+			return (src.Release != "" && containsDashedWords(word, src.Release)) ||
+				(len(word) > 2 && chartValuesContain(src.Values, word))
 		})
 	})
 }
@@ -96,42 +96,42 @@ func (e *UnrenderedSources) explainByRelease(namespace string, words ...string) 
 // parentRefsPattern matches the parentRefs in chart values. They refer to a Gateway, but do not create it.
 var parentRefsPattern = regexp.MustCompile(`"parentRefs":\[[^\]]*`)
 
-// hasValue reports whether the JSON values of a chart contain word as a string value, outside of parentRefs.
-func hasValue(values []byte, word string) bool {
+// chartValuesContain reports whether the JSON values of a chart contain word as a string value, outside of parentRefs.
+func chartValuesContain(values []byte, word string) bool {
 	value := []byte(":" + strconv.Quote(word))
 	return bytes.Contains(values, value) && bytes.Contains(parentRefsPattern.ReplaceAll(values, nil), value)
 }
 
-// explainBySimilarRelease looks for an unrendered source whose release name is close to name. Showing that source helps
+// findReleaseWithSimilarName looks for an unrendered source whose release name is close to name. Showing that source helps
 // the user spot a typo.
-func (e *UnrenderedSources) explainBySimilarRelease(namespace, name string) model.Finding {
-	return e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
+func (e *UnrenderedSources) findReleaseWithSimilarName(namespace, name string) model.Finding {
+	return e.findMatchingSourcesIn(namespace, func(src repository.UnrenderedSource) bool {
 		return isSimilar(src.Release, name)
 	})
 }
 
-// explainByNamespace looks for any unrendered source that deploys to a namespace. A source without a namespace counts
+// findSourceForNamespace looks for any unrendered source that deploys to a namespace. A source without a namespace counts
 // only if the namespace is the default one, has no pods in the files, or appears in the source's name.
-func (e *UnrenderedSources) explainByNamespace(namespace string) model.Finding {
+func (e *UnrenderedSources) findSourceForNamespace(namespace string) model.Finding {
 	normalize := func(name string) string { return nonAlphanumeric.ReplaceAllString(strings.ToLower(name), "") }
 	acceptsAnySource := namespace == e.set.defaultNamespace || len(e.set.declaredPods(namespace)) == 0
-	return e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
+	return e.findMatchingSourcesIn(namespace, func(src repository.UnrenderedSource) bool {
 		return src.Namespace != "" || acceptsAnySource || strings.Contains(normalize(src.Name), normalize(namespace))
 	})
 }
 
-// explainBySourceIn is like explainBySource, but only considers sources that may deploy to the given namespace.
-func (e *UnrenderedSources) explainBySourceIn(
+// findMatchingSourcesIn is like findMatchingSources, but only considers sources that may deploy to the given namespace.
+func (e *UnrenderedSources) findMatchingSourcesIn(
 	namespace string, matches func(repository.UnrenderedSource) bool,
 ) model.Finding {
-	return e.explainBySource(func(src repository.UnrenderedSource) bool {
+	return e.findMatchingSources(func(src repository.UnrenderedSource) bool {
 		mayDeployHere := src.Namespace == namespace || src.Namespace == "" || variablePattern.MatchString(src.Namespace)
 		return mayDeployHere && matches(src)
 	})
 }
 
-// explainBySource returns a Finding that names all matching unrendered sources, or the zero Finding if none match.
-func (e *UnrenderedSources) explainBySource(matches func(repository.UnrenderedSource) bool) model.Finding {
+// findMatchingSources returns a Finding that names all matching unrendered sources, or the zero Finding if none match.
+func (e *UnrenderedSources) findMatchingSources(matches func(repository.UnrenderedSource) bool) model.Finding {
 	var names []string
 	hasChart := false
 	for _, src := range e.root.Unrendered {
@@ -162,10 +162,10 @@ var policyValuePattern = regexp.MustCompile(`(?i)networkpolic`)
 
 // ExplainMissingPolicies explains why a namespace may have more network policies than the files show.
 func (e *UnrenderedSources) ExplainMissingPolicies(namespace string) model.Finding {
-	chart := e.explainBySourceIn(namespace, func(src repository.UnrenderedSource) bool {
+	chart := e.findMatchingSourcesIn(namespace, func(src repository.UnrenderedSource) bool {
 		return (src.Namespace != "" && policyValuePattern.Match(src.Values)) || strings.Contains(src.Release, "polic")
 	})
-	return cmp.Or(chart, e.explainByOtherRoot(func(other *Set) bool {
+	return cmp.Or(chart, e.findMatchingOtherRoot(func(other *Set) bool {
 		return slices.ContainsFunc(other.objects, func(o *object) bool {
 			return strings.Contains(o.kind, "NetworkPolicy") && (o.namespace == namespace || o.namespace == "") &&
 				e.set.byKey[o.objectKey] == nil
@@ -177,8 +177,8 @@ func (e *UnrenderedSources) ExplainMissingPolicies(namespace string) model.Findi
 // the files show.
 func (e *UnrenderedSources) ExplainMissingClients(namespace string) model.Finding {
 	return cmp.Or(e.ExplainMissingPolicies(namespace),
-		e.explainByCreator(namespace, "the clients", "pods", "jobs", "deployments"),
-		e.explainByOtherRoot(func(other *Set) bool { return len(other.declaredPods(namespace)) > 0 }))
+		e.findPossibleCreator(namespace, "the clients", "pods", "jobs", "deployments"),
+		e.findMatchingOtherRoot(func(other *Set) bool { return len(other.declaredPods(namespace)) > 0 }))
 }
 
 // ExplainMissingKinds explains why more objects of the given kinds may exist. cause is the Cause of the finding that
@@ -189,7 +189,7 @@ func (e *UnrenderedSources) ExplainMissingKinds(kinds model.UnreadKinds, cause m
 		return e.ExplainMissingService(cause.Namespace, cause.Name)
 	case kinds&(model.UnreadServices|model.UnreadMiddlewares) != 0 && cause.Name != "":
 		return e.explainMissingObject(objectKey{cause.Kind, cause.Namespace, cause.Name},
-			e.explainByNamespace(cause.Namespace))
+			e.findSourceForNamespace(cause.Namespace))
 	case kinds&model.UnreadBackends != 0:
 		return e.ExplainMissingPods(cause.Namespace, cause.Name)
 	case kinds&model.UnreadRoutes != 0:

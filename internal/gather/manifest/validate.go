@@ -314,8 +314,8 @@ func (f *fieldErrors) checkContainerPorts(container *field.Path, ports []corev1.
 	}
 }
 
-// uncleanPath matches sequences that are not allowed in Ingress paths of type Prefix or Exact.
-var uncleanPath = regexp.MustCompile(`//|%2[fF]|/\.\.?(/|$)`)
+// invalidIngressPathPattern matches sequences that are not allowed in Ingress paths of type Prefix or Exact.
+var invalidIngressPathPattern = regexp.MustCompile(`//|%2[fF]|/\.\.?(/|$)`)
 
 func (f *fieldErrors) checkIngress(path *field.Path, spec *networkingv1.IngressSpec) {
 	f.require(path.Child("rules"), len(spec.Rules) > 0 || spec.DefaultBackend != nil, "there is no defaultBackend either")
@@ -341,7 +341,7 @@ func (f *fieldErrors) checkIngress(path *field.Path, spec *networkingv1.IngressS
 				if !strings.HasPrefix(p.Path, "/") && (p.Path != "" || *p.PathType != "ImplementationSpecific") {
 					*f = append(*f, field.Invalid(path.Child("path"), p.Path, "must start with /"))
 				}
-				f.forbid(path.Child("path"), *p.PathType != "ImplementationSpecific" && uncleanPath.MatchString(p.Path),
+				f.forbid(path.Child("path"), *p.PathType != "ImplementationSpecific" && invalidIngressPathPattern.MatchString(p.Path),
 					`it may not have "//", "%2F", or the segments "." and ".."`)
 			}
 			f.checkIngressBackend(path.Child("backend"), &p.Backend)

@@ -40,13 +40,13 @@ type Mirror struct {
 	generation                atomic.Uint64
 
 	mu     sync.Mutex
-	stores map[scope]*store
+	stores map[resourceScope]*store
 }
 
-// scope is a resource in a namespace, or in the whole cluster if the namespace is empty.
-type scope struct{ resource, namespace string }
+// resourceScope is a resource in a namespace, or in the whole cluster if the namespace is empty.
+type resourceScope struct{ resource, namespace string }
 
-func (s scope) String() string { return source.DescribeScope(s.resource, s.namespace) }
+func (s resourceScope) String() string { return source.DescribeScope(s.resource, s.namespace) }
 
 // New returns a Mirror for the cluster of a kubeconfig context. Its watches stop when ctx is canceled.
 func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
@@ -71,7 +71,7 @@ func New(ctx context.Context, kubeconfig, context string) (*Mirror, error) {
 
 // NewFromClients returns a Mirror that lists and watches through direct, and sends all other requests to rest.
 func NewFromClients(ctx context.Context, direct, rest kubernetes.Interface) *Mirror {
-	return &Mirror{ctx: ctx, watchClient: direct, cachedClient: rest, stores: map[scope]*store{}}
+	return &Mirror{ctx: ctx, watchClient: direct, cachedClient: rest, stores: map[resourceScope]*store{}}
 }
 
 // Client returns a client whose kube.ClientReader answers from memory. Use a new one for each read of the cluster.
@@ -129,7 +129,7 @@ func (m *Mirror) Ping(ctx context.Context) error {
 	}
 
 	for _, c := range m.sortedStores() {
-		if _, err := c.state(); err != nil {
+		if _, err := c.syncState(); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func (m *Mirror) Ping(ctx context.Context) error {
 // Unwatched names the resources that the account may list but not watch. They are listed again once a minute.
 func (m *Mirror) Unwatched() (names []string) {
 	for _, c := range m.sortedStores() {
-		if polled, _ := c.state(); polled {
+		if polled, _ := c.syncState(); polled {
 			names = append(names, c.scope.String())
 		}
 	}
@@ -157,20 +157,20 @@ func (m *Mirror) sortedStores() []*store {
 // storeFor returns the store for a kind and namespace. It starts the store on first use, and waits for the initial
 // list. A forbidden list is retried after MaxAge; any other failed list is retried at the next call.
 func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) (*store, error) {
-	key := scope{k.Resource, namespace}
+	key := resourceScope{k.Resource, namespace}
 	m.mu.Lock()
 	c := m.stores[key]
 	if c == nil {
 		api := kube.NewResourceClient(m.watchClient, k, source.Query{Namespace: namespace})
-		c = &store{scope: key, api: api, generation: &m.generation, listed: make(chan struct{})}
+		c = &store{scope: key, api: api, generation: &m.generation, firstListDone: make(chan struct{})}
 		m.stores[key] = c
 		go m.runStore(c)
 	}
 	m.mu.Unlock()
 
 	select {
-	case <-c.listed:
-		return c, c.firstErr
+	case <-c.firstListDone:
+		return c, c.firstListErr
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -179,19 +179,19 @@ func (m *Mirror) storeFor(ctx context.Context, k source.Kind, namespace string) 
 // runStore fills a store and keeps it up to date until the Mirror's context is canceled. If the initial list fails, it
 // removes the store, so that a later call can try again.
 func (m *Mirror) runStore(c *store) {
-	c.firstErr = c.list(m.ctx)
+	c.firstListErr = c.list(m.ctx)
 	switch {
-	case c.firstErr == nil:
-		close(c.listed)
+	case c.firstListErr == nil:
+		close(c.firstListDone)
 		c.keepUpToDate(m.ctx)
 		return
-	case apierrors.IsForbidden(c.firstErr):
+	case apierrors.IsForbidden(c.firstListErr):
 		// Keep the failed store for MaxAge, so that callers get the error without asking the API again.
-		close(c.listed)
+		close(c.firstListDone)
 		_ = wake.Sleep(m.ctx, MaxAge) // the store is removed either way
 	default:
 		// Wake the waiting callers only after the store is removed, so that their next call starts a new one.
-		defer close(c.listed)
+		defer close(c.firstListDone)
 	}
 
 	m.mu.Lock()

@@ -28,17 +28,17 @@ const (
 // store is the in-memory copy of the objects in one scope. It does not use client-go's Reflector, which hides its
 // errors, and lists every few seconds if the account may not watch.
 type store struct {
-	scope           scope
+	scope           resourceScope
 	api             kube.ResourceClient
 	generation      *atomic.Uint64
-	listed          chan struct{} // closed after the first list, when firstErr is set
-	firstErr        error
+	firstListDone   chan struct{} // closed after the first list, when firstListErr is set
+	firstListErr    error
 	resourceVersion string // where the next watch starts
 
-	mu      sync.Mutex // guards all below
-	objects source.MemoryReader
-	polled  bool  // the account may not watch
-	err     error // why the copy is out of date
+	mu             sync.Mutex // guards all below
+	objects        source.MemoryReader
+	watchForbidden bool  // the account may not watch
+	syncErr        error // why the copy is out of date
 }
 
 // trimManagedFields drops the managed fields of a pod, which are half of its size.
@@ -49,17 +49,17 @@ func trimManagedFields(o source.Object) source.Object {
 	return o
 }
 
-func (s *store) state() (polled bool, err error) {
+func (s *store) syncState() (polled bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.polled, s.err
+	return s.watchForbidden, s.syncErr
 }
 
-func (s *store) setState(polled bool, err error) {
+func (s *store) setSyncState(polled bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.polled = polled
-	s.err = err
+	s.watchForbidden = polled
+	s.syncErr = err
 }
 
 // forEachObject yields the objects that match a query. It does not hold the lock while yielding, so a slow caller does
@@ -88,7 +88,7 @@ func (s *store) list(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.objects = objects
-	s.err = nil
+	s.syncErr = nil
 	s.generation.Add(1)
 	return nil
 }
@@ -111,11 +111,11 @@ func (s *store) keepUpToDate(ctx context.Context) {
 		switch {
 		case apierrors.IsForbidden(err):
 			// The account may list but not watch, so poll at the longest interval.
-			s.setState(true, nil)
+			s.setSyncState(true, nil)
 			backoff = maxBackoff
 		case err != nil && !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) && !apierrors.IsNotFound(err):
 			// Report the store as out of date. An expired resource version or a deleted CRD only needs a new list.
-			s.setState(false, fmt.Errorf("watch %s: %w", s.scope, err))
+			s.setSyncState(false, fmt.Errorf("watch %s: %w", s.scope, err))
 		}
 
 		if !s.relistAfter(ctx, backoff) {
@@ -134,7 +134,7 @@ func (s *store) relistAfter(ctx context.Context, delay time.Duration) bool {
 		case apierrors.IsNotFound(err): // the CRD was deleted
 			s.clearObjects()
 		default:
-			s.setState(false, fmt.Errorf("list %s: %w", s.scope, err))
+			s.setSyncState(false, fmt.Errorf("list %s: %w", s.scope, err))
 		}
 		delay = listRetryDelay
 	}
@@ -148,7 +148,7 @@ func (s *store) clearObjects() {
 		s.generation.Add(1)
 	}
 	s.objects = source.MemoryReader{}
-	s.err = nil
+	s.syncErr = nil
 }
 
 // watch applies events to the store until the watch is closed or ctx is canceled.
@@ -161,7 +161,7 @@ func (s *store) watch(ctx context.Context) error {
 	// Stop the watch when ctx is canceled, which ends the loop below. The deferred call unregisters that callback.
 	defer context.AfterFunc(ctx, w.Stop)()
 
-	s.setState(false, nil)
+	s.setSyncState(false, nil)
 	for event := range w.ResultChan() {
 		o, ok := event.Object.(source.Object)
 		if event.Type == watch.Error || !ok {

@@ -53,12 +53,12 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 
 // findEnvPorts returns the environment variables that hold the port of another host, such as DB_PORT. A plain PORT is
 // the pod's own port, so it is skipped.
-func findEnvPorts(values []Value) map[portScope]portSetting {
-	ports := map[portScope]portSetting{}
+func findEnvPorts(values []Value) map[hostPortPairKey]portSetting {
+	ports := map[hostPortPairKey]portSetting{}
 	for _, v := range values {
-		stem, isPort := keyStem(v.Name)
+		stem, isPort := splitHostPortKey(v.Name)
 		if isPort && stem != "" && v.Kind == KindEnv {
-			scope := portScope{stem: stem, block: v.ContainerIndex}
+			scope := hostPortPairKey{keyPrefix: stem, blockID: v.ContainerIndex}
 			ports[scope] = portSetting{number: parsePort(strings.TrimSpace(v.Text)), setting: v.Setting}
 		}
 	}

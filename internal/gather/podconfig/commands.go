@@ -32,12 +32,12 @@ func (s *scanner) scanCommandArgs(command, arguments string, offset int) {
 	case "nc", "ncat", "netcat":
 		if m := netcatArgsRE.FindStringSubmatch(arguments); m != nil {
 			s.key = command
-			s.recordCall(facts.Call{Host: m[1], Port: parsePort(m[2])}, offset, portFinal)
+			s.recordCall(facts.Call{Host: m[1], Port: parsePort(m[2])}, offset, portFromAddress)
 		}
 	case "nslookup":
 		if m := nslookupArgsRE.FindStringSubmatch(arguments); m != nil {
 			s.key = command
-			s.recordCall(facts.Call{Host: m[1]}, offset, portFinal)
+			s.recordCall(facts.Call{Host: m[1]}, offset, portFromAddress)
 		}
 	case "psql", "pg_isready", "pg_dump", "pg_dumpall", "redis-cli", "mysql", "mysqladmin", "mysqldump", "mariadb":
 		s.scanDatabaseClientArgs(command, arguments, offset)
@@ -64,7 +64,7 @@ func (s *scanner) scanDatabaseClientArgs(command, arguments string, offset int) 
 	}
 
 	s.key = command
-	s.recordCall(call, offset, portFinal)
+	s.recordCall(call, offset, portFromAddress)
 }
 
 var (

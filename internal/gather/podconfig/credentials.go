@@ -27,8 +27,8 @@ func (s *scanner) stripComment(line string) (text string, inPassword bool) {
 
 	// Once a possible password is wrapped with a backslash, the flag stays set for each further wrapped line.
 	mayHavePassword := passwordStartRE.MatchString(text)
-	s.wordContinues = (s.wordContinues || mayHavePassword) && endsInWrappedWord(text)
-	if s.wordContinues {
+	s.inWrappedPassword = (s.inWrappedPassword || mayHavePassword) && endsInWrappedWord(text)
+	if s.inWrappedPassword {
 		return text, true
 	}
 	if !mayHavePassword {
@@ -73,7 +73,7 @@ func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue boo
 	if fields := strings.Fields(before); len(fields) > 0 && s.key == s.parentKey {
 		s.key = wordRE.FindString(fields[0])
 	}
-	if strings.HasPrefix(line[lastAt:], "@tcp(") && s.currentRole() != roleSecret {
+	if strings.HasPrefix(line[lastAt:], "@tcp(") && s.currentKeyRole() != roleSecret {
 		s.key = "address"
 		return lastAt + len("@tcp(")
 	}

@@ -30,14 +30,14 @@ var (
 		"brokers backend backends upstream upstreams target targets dsn nodes peers seeds connect hostname service svc")
 	secretWords = wordSet("u user users username usernames login logins auth authorization key keys pass pw pin salt " +
 		"cookie account accounts cred creds hash sig signature bearer")
-	secretPartsRE  = regexp.MustCompile(`passw|passphrase|pwd|secret|token|credential|apikey|userpass`)
-	unrelatedWords = wordSet("listen listener listeners bind advertise advertised announce allowed trusted whitelist " +
+	secretSubstringRE = regexp.MustCompile(`passw|passphrase|pwd|secret|token|credential|apikey|userpass`)
+	unrelatedWords    = wordSet("listen listener listeners bind advertise advertised announce allowed trusted whitelist " +
 		"allowlist origin origins cors csrf redirect callback external public browser href link icon logo " +
 		"image tag version chown owner label labels schema xmlns description example runbook noproxy vite")
-	unrelatedPartsRE = regexp.MustCompile(`no proxy|react app|vue app|root url|site url|server name|web host|virtual host`)
-	camelCaseRE      = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-	// nginxDirectives must match exactly, because PROXY_PASS may be the password for a proxy.
-	nginxDirectives = wordSet("proxy_pass grpc_pass fastcgi_pass uwsgi_pass scgi_pass")
+	unrelatedPhraseRE = regexp.MustCompile(`no proxy|react app|vue app|root url|site url|server name|web host|virtual host`)
+	camelCaseRE       = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+	// nginxPassDirectives must match exactly, because PROXY_PASS may be the password for a proxy.
+	nginxPassDirectives = wordSet("proxy_pass grpc_pass fastcgi_pass uwsgi_pass scgi_pass")
 )
 
 // splitName splits a name such as DB_HOST, --db-host or dbHost into lower-case words.
@@ -66,24 +66,24 @@ func classifyKey(name string) keyRole {
 	switch {
 	case strings.HasSuffix(last, "host") && last != "ghost", last == "hosts":
 		role = roleHost
-	case addressWords[last], nginxDirectives[name]:
+	case addressWords[last], nginxPassDirectives[name]:
 		role = roleAddress
 	case strings.HasSuffix(last, "port"):
 		// A port is no secret, even in AUTH_PORT.
-	case has(secretWords) || secretPartsRE.MatchString(text):
+	case has(secretWords) || secretSubstringRE.MatchString(text):
 		return roleSecret
 	}
 
-	if has(unrelatedWords) || unrelatedPartsRE.MatchString(text) {
+	if has(unrelatedWords) || unrelatedPhraseRE.MatchString(text) {
 		return roleUnrelated
 	}
 	return role
 }
 
-// keyStem returns the part of a name that a host setting and its port setting share, such as "db" for DB_HOST and
+// splitHostPortKey returns the part of a name that a host setting and its port setting share, such as "db" for DB_HOST and
 // DB_PORT. Digits are part of the stem, so that DB1_HOST and DB2_HOST differ. For any other kind of name, it returns a
 // stem that no port setting has.
-func keyStem(name string) (stem string, isPort bool) {
+func splitHostPortKey(name string) (stem string, isPort bool) {
 	text := strings.Join(splitName(name), "")
 	text = strings.TrimSuffix(text, "number")
 	text = strings.TrimSuffix(text, "value")

@@ -50,11 +50,11 @@ const maxExpandedLen = 1 << 20
 // containerReader collects the settings of one container.
 type containerReader struct {
 	*corev1.Container
-	pod          *corev1.Pod
-	index        int
-	fieldPath    string
-	getConfigMap func(name string) *corev1.ConfigMap
-	variables    map[string]Value
+	pod            *corev1.Pod
+	containerIndex int
+	fieldPath      string
+	getConfigMap   func(name string) *corev1.ConfigMap
+	variables      map[string]Value
 }
 
 // Values returns the settings of all containers of a pod, with references to variables expanded. configMap must return
@@ -63,12 +63,12 @@ func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (val
 	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
 	for i := range containers {
 		c := containerReader{
-			Container:    &containers[i],
-			pod:          pod,
-			index:        i,
-			fieldPath:    fmt.Sprintf("spec.containers[%d]", i),
-			getConfigMap: configMap,
-			variables:    map[string]Value{},
+			Container:      &containers[i],
+			pod:            pod,
+			containerIndex: i,
+			fieldPath:      fmt.Sprintf("spec.containers[%d]", i),
+			getConfigMap:   configMap,
+			variables:      map[string]Value{},
 		}
 		if initIndex := i - len(pod.Spec.Containers); initIndex >= 0 {
 			c.fieldPath = fmt.Sprintf("spec.initContainers[%d]", initIndex)
@@ -88,7 +88,7 @@ func Values(pod *corev1.Pod, configMap func(name string) *corev1.ConfigMap) (val
 // variables.
 func (c containerReader) readVariables() {
 	set := func(at facts.Setting, text string) {
-		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.index}
+		c.variables[at.Name] = Value{Setting: at, Text: text, Unexpanded: text, ContainerIndex: c.containerIndex}
 	}
 
 	for _, from := range c.EnvFrom {
@@ -108,7 +108,7 @@ func (c containerReader) readVariables() {
 				Setting:        at,
 				Text:           c.expandVariables(e.Value),
 				Unexpanded:     e.Value,
-				ContainerIndex: c.index,
+				ContainerIndex: c.containerIndex,
 			}
 		case from.FieldRef != nil && from.FieldRef.FieldPath == "metadata.namespace":
 			set(at, c.pod.Namespace)
@@ -157,7 +157,7 @@ func (c containerReader) commandLine() Value {
 	v := Value{
 		Setting:        facts.Setting{Name: "the command of " + c.Name},
 		Kind:           KindCommand,
-		ContainerIndex: c.index,
+		ContainerIndex: c.containerIndex,
 		WordFields:     map[int]string{},
 	}
 
@@ -216,7 +216,7 @@ func (c containerReader) configMapFiles(mount corev1.VolumeMount, name string, i
 			files = append(files, Value{
 				Setting:        configMapSetting(key, name, key),
 				Kind:           KindFile,
-				ContainerIndex: c.index,
+				ContainerIndex: c.containerIndex,
 				Text:           c.expandVariables(strings.TrimPrefix(data[key], "\ufeff")),
 				Unexpanded:     data[key],
 			})

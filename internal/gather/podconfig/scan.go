@@ -11,19 +11,19 @@ import (
 	"minato/internal/gather/facts"
 )
 
-// portScope pairs a host setting with its port setting. Both have the same key stem, and are in the same block of a
+// hostPortPairKey pairs a host setting with its port setting. Both have the same key stem, and are in the same block of a
 // file or among the environment variables of the same container.
-type portScope struct {
-	stem  string // see keyStem
-	block int    // the ID of the block, or the index of the container
+type hostPortPairKey struct {
+	keyPrefix string // see splitHostPortKey
+	blockID   int    // the ID of the block, or the index of the container
 }
 
 // portSource says whether a separate setting, such as DB_PORT, may still supply the port of a call.
 type portSource bool
 
 const (
-	portFinal       portSource = false
-	portFromSetting portSource = true
+	portFromAddress         portSource = false
+	portFromSeparateSetting portSource = true
 )
 
 type portSetting struct {
@@ -34,22 +34,22 @@ type portSetting struct {
 // scanner finds the addresses in one value, line by line.
 type scanner struct {
 	Value
-	calls            []facts.Call
-	callsWithoutPort map[int]portScope // by index in calls; a port setting may complete them
-	ports            map[portScope]portSetting
+	calls               []facts.Call
+	pairKeysByCallIndex map[int]hostPortPairKey // by index in calls; a port setting may complete them
+	portSettings        map[hostPortPairKey]portSetting
 	// isSourceCode is true if the value is a source file. A plain word in it is a variable, not a host.
 	isSourceCode bool
 
-	lineOffset     int    // where the current line starts in Text
-	wordContinues  bool   // a backslash continues the last word of the line, which may be a password
-	key            string // the most recent word that may be the key of the following words
-	parentKey      string // the key of the enclosing block, such as the name of a YAML list
-	blocks         []block
-	nginxUpstreams map[string]bool // names of nginx upstream blocks, which only look like hosts
+	lineOffset        int    // where the current line starts in Text
+	inWrappedPassword bool   // a backslash continues the last word of the line, which may be a password
+	key               string // the most recent word that may be the key of the following words
+	parentKey         string // the key of the enclosing block, such as the name of a YAML list
+	blocks            []indentBlock
+	nginxUpstreams    map[string]bool // names of nginx upstream blocks, which only look like hosts
 }
 
-// block is a run of lines with the same indentation.
-type block struct {
+// indentBlock is a run of lines with the same indentation.
+type indentBlock struct {
 	indent  int
 	id      int    // the offset of its first line
 	lastKey string // the first word of its latest line
@@ -66,7 +66,7 @@ var (
 )
 
 // scanValue returns the calls in a value. envPorts has the port settings among the pod's environment variables.
-func scanValue(v Value, envPorts map[portScope]portSetting) []facts.Call {
+func scanValue(v Value, envPorts map[hostPortPairKey]portSetting) []facts.Call {
 	role := classifyKey(v.Name)
 	if role == roleSecret && v.Kind != KindCommand {
 		return nil
@@ -76,18 +76,18 @@ func scanValue(v Value, envPorts map[portScope]portSetting) []facts.Call {
 	}
 
 	s := scanner{
-		Value:            v,
-		callsWithoutPort: map[int]portScope{},
-		ports:            map[portScope]portSetting{},
-		nginxUpstreams:   map[string]bool{},
-		isSourceCode:     v.Kind == KindFile && sourceFileRE.MatchString(v.Name),
+		Value:               v,
+		pairKeysByCallIndex: map[int]hostPortPairKey{},
+		portSettings:        map[hostPortPairKey]portSetting{},
+		nginxUpstreams:      map[string]bool{},
+		isSourceCode:        v.Kind == KindFile && sourceFileRE.MatchString(v.Name),
 	}
 	for line := range strings.Lines(v.Text) {
 		s.scanLine(line)
 		s.lineOffset += len(line)
 	}
 
-	s.completePorts(envPorts)
+	s.applyPortSettings(envPorts)
 
 	// Drop the names of nginx upstream blocks. A name with an explicit port is a real host.
 	return slices.DeleteFunc(s.calls, func(call facts.Call) bool {
@@ -95,32 +95,32 @@ func scanValue(v Value, envPorts map[portScope]portSetting) []facts.Call {
 	})
 }
 
-// completePorts gives the calls without a port the port from the matching setting, if there is one.
-func (s *scanner) completePorts(envPorts map[portScope]portSetting) {
-	for i, scope := range s.callsWithoutPort {
+// applyPortSettings gives the calls without a port the port from the matching setting, if there is one.
+func (s *scanner) applyPortSettings(envPorts map[hostPortPairKey]portSetting) {
+	for i, scope := range s.pairKeysByCallIndex {
 		call := &s.calls[i]
-		if port, ok := s.findPort(scope, envPorts); ok {
+		if port, ok := s.findPortSetting(scope, envPorts); ok {
 			call.Port = port.number
 			call.PortSetting = port.setting
 		}
 
 		// In a file, a bare word may be anything, such as the label of a metric.
-		if s.Kind == KindFile && call.Port == 0 && !isClusterName(call.Host) {
+		if s.Kind == KindFile && call.Port == 0 && !isServiceDNSName(call.Host) {
 			call.Guessed = true
 		}
 	}
 }
 
-// findPort returns the port setting for a host. Among environment variables, a suffix of the stem matches too:
+// findPortSetting returns the port setting for a host. Among environment variables, a suffix of the stem matches too:
 // API_PORT may belong to SHOP_API_URL.
-func (s *scanner) findPort(scope portScope, envPorts map[portScope]portSetting) (portSetting, bool) {
-	port, ok := s.ports[scope]
+func (s *scanner) findPortSetting(scope hostPortPairKey, envPorts map[hostPortPairKey]portSetting) (portSetting, bool) {
+	port, ok := s.portSettings[scope]
 	if ok || s.Kind != KindEnv {
 		return port, ok
 	}
 
-	for stem := scope.stem; len(stem) > 1; stem = stem[1:] {
-		if port, ok := envPorts[portScope{stem: stem, block: s.ContainerIndex}]; ok {
+	for stem := scope.keyPrefix; len(stem) > 1; stem = stem[1:] {
+		if port, ok := envPorts[hostPortPairKey{keyPrefix: stem, blockID: s.ContainerIndex}]; ok {
 			return port, true
 		}
 	}
@@ -134,7 +134,7 @@ func (s *scanner) scanLine(line string) {
 		return
 	}
 	if s.Kind == KindFile {
-		s.trackBlock(line)
+		s.trackIndentation(line)
 	}
 
 	line, inPassword := s.stripComment(line)
@@ -190,9 +190,9 @@ func findSchemes(line string) (schemes [][]int) {
 	return schemes
 }
 
-// trackBlock updates the stack of blocks for a line of a file, and sets parentKey. A host and a port belong together
+// trackIndentation updates the stack of blocks for a line of a file, and sets parentKey. A host and a port belong together
 // only within one block.
-func (s *scanner) trackBlock(line string) {
+func (s *scanner) trackIndentation(line string) {
 	text := strings.TrimLeft(line, " \t-")
 	indent := len(line) - len(text)
 
@@ -212,7 +212,7 @@ func (s *scanner) trackBlock(line string) {
 
 	// A line that is indented further opens a new block.
 	if n := len(s.blocks); n == 0 || s.blocks[n-1].indent < indent {
-		s.blocks = append(s.blocks, block{indent: indent, id: s.lineOffset})
+		s.blocks = append(s.blocks, indentBlock{indent: indent, id: s.lineOffset})
 	}
 
 	n := len(s.blocks)
@@ -259,16 +259,16 @@ func (s *scanner) scanURL(rawScheme, rest string, offset int) (length int) {
 			Scheme:  scheme,
 			Host:    host,
 			Port:    parsePort(port),
-			Guessed: s.Kind != KindEnv && s.currentRole() < roleAddress,
+			Guessed: s.Kind != KindEnv && s.currentKeyRole() < roleAddress,
 		}
 		// Without a port, use the scheme's default, which a port setting may still override.
 		if !strings.HasPrefix(hostPort[len(host):], ":") {
 			call.Port = facts.DefaultPort(scheme)
 			if call.Port != 0 {
-				s.recordCall(call, offset, portFromSetting)
+				s.recordCall(call, offset, portFromSeparateSetting)
 			}
 		} else if call.Port != 0 || strings.Contains(port, unresolvedVariable) {
-			s.recordCall(call, offset, portFinal)
+			s.recordCall(call, offset, portFromAddress)
 		}
 	}
 	return length
@@ -282,8 +282,8 @@ func baseScheme(scheme string) string {
 	return scheme
 }
 
-// currentRole returns the role of the current key. A parent key can mark all values below it as secret or unrelated.
-func (s *scanner) currentRole() keyRole {
+// currentKeyRole returns the role of the current key. A parent key can mark all values below it as secret or unrelated.
+func (s *scanner) currentKeyRole() keyRole {
 	role := classifyKey(s.key)
 	parentRole := classifyKey(s.parentKey)
 	if parentRole == roleUnrelated || (parentRole == roleSecret && role == roleNone) {
@@ -328,7 +328,7 @@ func (s *scanner) scanWords(line string, from int, expectValue bool) {
 		}
 
 		// A credential must not become the key of the next word. Only the next flag of a command ends the secret.
-		if s.currentRole() == roleSecret && (expectValue || !isKey) {
+		if s.currentKeyRole() == roleSecret && (expectValue || !isKey) {
 			expectValue = s.Kind == KindCommand && word[0] == '-'
 			if expectValue {
 				s.key = word
@@ -362,10 +362,10 @@ func (s *scanner) isKeyInherited() bool {
 // word is the entire value of its key, and not part of a sentence.
 func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool {
 	// Under a key such as DB_PORT, remember the port for the host setting with the same stem.
-	stem, isPortKey := keyStem(s.key)
+	stem, isPortKey := splitHostPortKey(s.key)
 	if isPortKey && (parsePort(word) != 0 || word == unresolvedVariable) {
-		scope := portScope{stem: stem, block: s.blockID()}
-		s.ports[scope] = portSetting{number: parsePort(word), setting: s.settingAt(offset)}
+		scope := hostPortPairKey{keyPrefix: stem, blockID: s.currentBlockID()}
+		s.portSettings[scope] = portSetting{number: parsePort(word), setting: s.settingAt(offset)}
 		return true
 	}
 
@@ -374,12 +374,12 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 		return false
 	}
 	host, port := m[1], m[2]
-	inCluster := isClusterName(host)
+	inCluster := isServiceDNSName(host)
 	if s.isSourceCode && !inCluster {
 		return false
 	}
 
-	role := s.currentRole()
+	role := s.currentKeyRole()
 	hasPort := strings.HasPrefix(word[len(host):], ":")
 	// The call is only a guess unless the key names an address or a host, or the host is a Service's DNS name.
 	call := facts.Call{Host: host, Port: parsePort(port), Guessed: role < roleAddress && !inCluster}
@@ -389,7 +389,7 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 	case call.Guessed && call.Port < 20: // redis:7 is an image
 		return false
 	case hasPort:
-		s.recordCall(call, offset, portFinal)
+		s.recordCall(call, offset, portFromAddress)
 		return true
 	case role >= roleAddress && isWholeValue: // a name without a port, under a key such as DB_HOST or DB_ADDR
 		call.Guessed = role != roleHost && !inCluster
@@ -397,26 +397,26 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 		return false
 	}
 
-	s.recordCall(call, offset, portFromSetting)
+	s.recordCall(call, offset, portFromSeparateSetting)
 	return true
 }
 
-// isClusterName reports whether host is the DNS name of a Service, such as db.shop.svc.
-func isClusterName(host string) bool { return strings.Contains(host+".", ".svc.") }
+// isServiceDNSName reports whether host is the DNS name of a Service, such as db.shop.svc.
+func isServiceDNSName(host string) bool { return strings.Contains(host+".", ".svc.") }
 
-// blockID identifies the current block. Outside of files, each line is its own block.
-func (s *scanner) blockID() int {
+// currentBlockID identifies the current block. Outside of files, each line is its own block.
+func (s *scanner) currentBlockID() int {
 	if len(s.blocks) == 0 {
 		return s.lineOffset
 	}
 	return s.blocks[len(s.blocks)-1].id
 }
 
-var notHosts = wordSet("localhost true false yes no on off none null auto any all default host")
+var nonHostWords = wordSet("localhost true false yes no on off none null auto any all default host")
 
 // recordCall adds a call to the result. It skips credentials, and hosts that cannot be another workload.
 func (s *scanner) recordCall(call facts.Call, offset int, source portSource) {
-	role := s.currentRole()
+	role := s.currentKeyRole()
 	if role == roleSecret || role == roleUnrelated {
 		return
 	}
@@ -427,10 +427,10 @@ func (s *scanner) recordCall(call facts.Call, offset int, source portSource) {
 	}
 
 	call.HostSetting = s.settingAt(offset)
-	// Either leave the port for completePorts to fill in, or record that it is written next to the host.
-	if source == portFromSetting {
-		stem, _ := keyStem(s.key)
-		s.callsWithoutPort[len(s.calls)] = portScope{stem: stem, block: s.blockID()}
+	// Either leave the port for applyPortSettings to fill in, or record that it is written next to the host.
+	if source == portFromSeparateSetting {
+		stem, _ := splitHostPortKey(s.key)
+		s.pairKeysByCallIndex[len(s.calls)] = hostPortPairKey{keyPrefix: stem, blockID: s.currentBlockID()}
 	} else {
 		call.PortSetting = call.HostSetting
 	}
@@ -439,7 +439,7 @@ func (s *scanner) recordCall(call facts.Call, offset int, source portSource) {
 
 // isRemoteHost reports whether host can name something other than the pod itself.
 func isRemoteHost(host string) bool {
-	if strings.Contains(host, unresolvedVariable) || notHosts[strings.TrimSuffix(host, ".")] {
+	if strings.Contains(host, unresolvedVariable) || nonHostWords[strings.TrimSuffix(host, ".")] {
 		return false
 	}
 	if addr, err := netip.ParseAddr(host); err == nil {

@@ -13,27 +13,27 @@ import (
 	"minato/internal/source/kube"
 )
 
-// workloadSamples holds the newest pod of each workload, because that pod has the current settings.
-type workloadSamples map[model.ObjectRef]samplePod
+// newestPodByWorkload holds the newest pod of each workload, because that pod has the current settings.
+type newestPodByWorkload map[model.ObjectRef]newestPod
 
-type samplePod struct {
+type newestPod struct {
 	model.Pod
 	object *corev1.Pod
 }
 
 // add keeps a pod if it is the newest of its workload. It skips unscheduled and terminated pods, except terminated pods
 // of a CronJob, which will run again.
-func (s *workloadSamples) add(o *corev1.Pod, p model.Pod) {
+func (s *newestPodByWorkload) add(o *corev1.Pod, p model.Pod) {
 	workload := p.Workload()
 	if p.Node == "" || (p.IsTerminated() && workload.Kind != "CronJob") {
 		return
 	}
 
 	if *s == nil {
-		*s = workloadSamples{}
+		*s = newestPodByWorkload{}
 	}
 	if old, ok := (*s)[workload]; !ok || old.object.CreationTimestamp.Before(&o.CreationTimestamp) {
-		(*s)[workload] = samplePod{p, o}
+		(*s)[workload] = newestPod{p, o}
 	}
 }
 
@@ -49,12 +49,12 @@ func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
 		p.PodsInNamespace(namespace)
 	}
 
-	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.samples), model.ObjectRef.Compare),
+	workloads := slices.DeleteFunc(slices.SortedFunc(maps.Keys(p.newestPods), model.ObjectRef.Compare),
 		func(w model.ObjectRef) bool { return namespace != "" && w.Namespace != namespace })
 	configMaps := p.configMapsUsedBy(namespace, workloads)
 	var finder podconfig.CallFinder
 	for _, w := range workloads {
-		s := p.samples[w]
+		s := p.newestPods[w]
 		calls := finder.Calls(s.object, func(name string) *corev1.ConfigMap {
 			return configMaps[model.ObjectName{Namespace: w.Namespace, Name: name}]
 		})
@@ -77,7 +77,7 @@ func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map
 	namespaces := map[string]bool{}
 	// Run podconfig.Values only to learn which ConfigMaps it asks for. Their entries stay nil until keep fills them.
 	for _, w := range workloads {
-		podconfig.Values(p.samples[w].object, func(name string) *corev1.ConfigMap {
+		podconfig.Values(p.newestPods[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}] = nil
 			namespaces[w.Namespace] = true
 			return nil

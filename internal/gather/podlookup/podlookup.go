@@ -34,28 +34,28 @@ type Lookup struct {
 	// Namespaces are searched if the account may not list the pods of all namespaces.
 	Namespaces []string
 
-	preloaded       *objectIndex // set by Add or Preload
-	podsByQuery     map[source.Query]podList
-	policies        map[string][]model.NetworkPolicy
-	namespaceLabels map[string]map[string]string
-	sliceOwners     map[string]map[string]string
-	placeholderPods map[string][]model.Pod
-	webhooks        map[model.ServiceName][]facts.Webhook
-	samples         workloadSamples
-	forbidden       []string
-	err             error
+	preloaded          *objectIndex // set by Add or Preload
+	podsByQuery        map[source.Query]podList
+	policies           map[string][]model.NetworkPolicy
+	namespaceLabels    map[string]map[string]string
+	sliceOwners        map[string]map[string]string
+	placeholderPods    map[string][]model.Pod
+	webhooks           map[model.ServiceName][]facts.Webhook
+	newestPods         newestPodByWorkload
+	forbiddenResources []string
+	err                error
 }
 
 type podList struct {
-	pods  []model.Pod
-	known bool
+	pods    []model.Pod
+	wasRead bool
 }
 
 // Err returns the errors of all requests so far, except permission errors.
 func (p *Lookup) Err() error { return p.err }
 
 // ForbiddenResources names the resources that were needed but may not be read, such as "pods in namespace shop".
-func (p *Lookup) ForbiddenResources() []string { return p.forbidden }
+func (p *Lookup) ForbiddenResources() []string { return p.forbiddenResources }
 
 // recordError stores err for Err or ForbiddenResources, and reports whether it is non-nil.
 func (p *Lookup) recordError(err error, resource, namespace string) bool {
@@ -65,15 +65,15 @@ func (p *Lookup) recordError(err error, resource, namespace string) bool {
 		return false
 	case !apierrors.IsForbidden(err):
 		p.err = errors.Join(p.err, fmt.Errorf("list %s: %w", scope, err))
-	case !slices.Contains(p.forbidden, scope):
-		p.forbidden = append(p.forbidden, scope)
+	case !slices.Contains(p.forbiddenResources, scope):
+		p.forbiddenResources = append(p.forbiddenResources, scope)
 	}
 	return true
 }
 
 // IsForbidden reports whether listing a kind in a namespace was denied.
 func (p *Lookup) IsForbidden(k source.Kind, namespace string) bool {
-	return slices.Contains(p.forbidden, source.DescribeScope(k.Resource, namespace))
+	return slices.Contains(p.forbiddenResources, source.DescribeScope(k.Resource, namespace))
 }
 
 // forEachObject yields the objects of a query, and reports whether they could be read.
@@ -161,14 +161,14 @@ func (p *Lookup) listPodsEverywhere(q source.Query) []model.Pod {
 // listPods returns the pods that match a query, and whether they could be read. The caller may modify the result.
 func (p *Lookup) listPods(q source.Query) (pods []model.Pod, known bool) {
 	l := memoize(&p.podsByQuery, q, func() (l podList) {
-		l.known = forEachObject(p, source.PodKind, q, func(o *corev1.Pod) {
+		l.wasRead = forEachObject(p, source.PodKind, q, func(o *corev1.Pod) {
 			pod := kube.ConvertPod(o)
 			l.pods = append(l.pods, pod)
-			p.samples.add(o, pod)
+			p.newestPods.add(o, pod)
 		})
 		return l
 	})
-	return slices.Clone(l.pods), l.known
+	return slices.Clone(l.pods), l.wasRead
 }
 
 // memoize returns the value for key, and computes and stores it on first use. It allocates the map if necessary.

@@ -57,7 +57,7 @@ func (p *Lookup) Add(objects ...runtime.Object) {
 		case *corev1.Pod:
 			pod := kube.ConvertPod(o)
 			index.addPod(pod)
-			p.samples.add(o, pod)
+			p.newestPods.add(o, pod)
 		case *corev1.ConfigMap:
 			index.configMaps[model.NameOf(o)] = o
 		case *corev1.Namespace:
@@ -145,6 +145,6 @@ func (p *Lookup) Preload() {
 	// SliceOwners read them on demand.
 	loaded.preloaded.sliceOwners = nil
 	p.preloaded = loaded.preloaded
-	p.samples = loaded.samples
+	p.newestPods = loaded.newestPods
 	p.err = errors.Join(p.err, loaded.err)
 }

@@ -28,7 +28,7 @@ type Document struct {
 
 	namespace string // default for objects without a namespace
 	// identifies the kustomize run that produced it, if any
-	renderRun    string
+	renderRunID  string
 	file         string
 	firstLine    int // line number in the file
 	text         []byte
@@ -54,18 +54,18 @@ const ReasonUnrendered = "this is a template, not a manifest; render it first, a
 // NewRendered returns a document that a tool generated from file. run identifies the tool's run, and locate maps a
 // field to its source position.
 func NewRendered(value []byte, file, run string, locate func(field string) Position) *Document {
-	return &Document{value: value, file: file, renderRun: run, locate: locate}
+	return &Document{value: value, file: file, renderRunID: run, locate: locate}
 }
 
 // Origin returns the document's source file and the ID of the run that rendered it. run is empty for a plain manifest.
-func (d *Document) Origin() (file, run string) { return d.file, d.renderRun }
+func (d *Document) Origin() (file, run string) { return d.file, d.renderRunID }
 
 // Template returns the chart template that Helm rendered the document from, or "".
 func (d *Document) Template() string { return d.helmTemplate }
 
 // WithContent returns a document with new JSON content and the source positions of d.
 func (d *Document) WithContent(value []byte) *Document {
-	changed := NewRendered(value, d.file, d.renderRun, d.Locate)
+	changed := NewRendered(value, d.file, d.renderRunID, d.Locate)
 	changed.Discovered = d.Discovered
 	changed.Chart = d.Chart
 	changed.namespace = d.namespace
@@ -149,11 +149,11 @@ func (d *Document) IsObject() bool {
 var errUnrendered = errors.New(ReasonUnrendered)
 
 var (
-	helmSourceComment = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
-	kindLine          = regexp.MustCompile(`(?m)^kind *:`)
-	typeFieldPattern  = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
-	wholeFloat        = regexp.MustCompile(`": *\d+\.0+\s*[,}]`) // kubectl sends 80.0 as 80, and so does the YAML parser
-	yamlErrorPattern  = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
+	helmSourceComment     = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
+	kindLine              = regexp.MustCompile(`(?m)^kind *:`)
+	typeFieldPattern      = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
+	integerAsFloatPattern = regexp.MustCompile(`": *\d+\.0+\s*[,}]`) // kubectl sends 80.0 as 80, and so does the YAML parser
+	yamlErrorPattern      = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
 
 	unknownAliasError = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 )
@@ -222,7 +222,7 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 // toJSON converts the document to JSON. On failure it also returns the line of the error, relative to the document.
 func (d *Document) toJSON() (value []byte, line int, err error) {
 	// Valid JSON is used as it is, unless it has a number such as 80.0, which the YAML parser turns into 80.
-	if json.Valid(d.text) && !wholeFloat.Match(d.text) {
+	if json.Valid(d.text) && !integerAsFloatPattern.Match(d.text) {
 		return bytes.TrimSpace(d.text), 0, nil
 	}
 

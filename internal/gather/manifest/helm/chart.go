@@ -52,19 +52,19 @@ func (s *store) stageChart(c Chart, to string) (string, error) {
 	if c.Dir == "" {
 		return s.ensureArchive(c)
 	}
-	cp := &copier{store: s, rootDir: c.RootDir}
+	cp := &chartCopier{store: s, rootDir: c.RootDir}
 	return to, cp.copyChart(c.Dir, to)
 }
 
-// copier copies a local chart. Unlike Helm, it follows symlinks only if they stay within the repository.
-type copier struct {
+// chartCopier copies a local chart. Unlike Helm, it follows symlinks only if they stay within the repository.
+type chartCopier struct {
 	*store
 	rootDir     string
 	copiedBytes int64
 }
 
 // copyChart copies a chart directory and adds its missing dependencies, in the versions pinned by Chart.lock.
-func (c *copier) copyChart(from, to string) error {
+func (c *chartCopier) copyChart(from, to string) error {
 	if err := c.copyTree(from, to); err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func isVendored(dep Chart, entries []os.DirEntry) bool {
 }
 
 // copyDependency copies a dependency of the chart in from, and downloads it first if it is remote.
-func (c *copier) copyDependency(d Chart, from, to string) error {
+func (c *chartCopier) copyDependency(d Chart, from, to string) error {
 	if dir, local := strings.CutPrefix(d.Repository, "file://"); local {
 		if !IsChart(filepath.Join(from, dir)) {
 			return fmt.Errorf("its dependency %s is no chart", d.Name)
@@ -118,7 +118,7 @@ func (c *copier) copyDependency(d Chart, from, to string) error {
 }
 
 // copyTree copies a file or directory recursively, skipping hidden entries. It fails once maxBytes is exceeded.
-func (c *copier) copyTree(from, to string) error {
+func (c *chartCopier) copyTree(from, to string) error {
 	const perEntry = 8 << 10 // a fixed cost per entry also stops symlink loops
 	c.copiedBytes += perEntry
 	switch {
@@ -143,7 +143,7 @@ func (c *copier) copyTree(from, to string) error {
 	return err
 }
 
-func (c *copier) copyFile(from, to string) error {
+func (c *chartCopier) copyFile(from, to string) error {
 	stat, err := os.Stat(from)
 	if err != nil {
 		return err

@@ -23,10 +23,10 @@ const downloadTimeout = 2 * time.Minute
 
 // client sends HTTP requests without the user's credentials, and only to the allowed hosts, even after redirects.
 type client struct {
-	ctx             context.Context
-	hosts           []string
-	namedTransport  *http.Transport // for explicitly allowed hosts, and for proxies
-	publicTransport *http.Transport // for AnyHost; connects only to public addresses
+	ctx                   context.Context
+	allowedHosts          []string
+	unrestrictedTransport *http.Transport // for explicitly allowed hosts, and for proxies
+	publicOnlyTransport   *http.Transport // for AnyHost; connects only to public addresses
 }
 
 func newClient(ctx context.Context, hosts []string) *client {
@@ -35,10 +35,10 @@ func newClient(ctx context.Context, hosts []string) *client {
 		return checkPublic(a.Addr())
 	}}
 	return &client{
-		ctx:             ctx,
-		hosts:           hosts,
-		namedTransport:  &http.Transport{Proxy: http.ProxyFromEnvironment},
-		publicTransport: &http.Transport{DialContext: dialer.DialContext},
+		ctx:                   ctx,
+		allowedHosts:          hosts,
+		unrestrictedTransport: &http.Transport{Proxy: http.ProxyFromEnvironment},
+		publicOnlyTransport:   &http.Transport{DialContext: dialer.DialContext},
 	}
 }
 
@@ -58,12 +58,12 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 	}
 
 	// An entry that names the host wins over AnyHost, and also allows private addresses.
-	for _, host := range c.hosts {
+	for _, host := range c.allowedHosts {
 		nameMatches, _ := path.Match(strings.ToLower(host), strings.ToLower(u.Hostname()))
 		if host == AnyHost {
-			t = c.publicTransport
+			t = c.publicOnlyTransport
 		} else if nameMatches || strings.EqualFold(host, u.Host) {
-			return c.namedTransport, nil
+			return c.unrestrictedTransport, nil
 		}
 	}
 
@@ -74,8 +74,8 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 	if a, err := netip.ParseAddr(u.Hostname()); err == nil && checkPublic(a) != nil {
 		return nil, checkPublic(a)
 	}
-	if proxy, _ := c.namedTransport.Proxy(&http.Request{URL: u}); proxy != nil { // the proxy resolves the name
-		return c.namedTransport, nil
+	if proxy, _ := c.unrestrictedTransport.Proxy(&http.Request{URL: u}); proxy != nil { // the proxy resolves the name
+		return c.unrestrictedTransport, nil
 	}
 	return t, nil
 }

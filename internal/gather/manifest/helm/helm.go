@@ -49,7 +49,7 @@ type Renderer struct {
 	kubeVersion string
 	store       *store
 	// semaphore that limits concurrent runs
-	slots         chan struct{}
+	runSemaphore  chan struct{}
 	timeout       time.Duration
 	outputs       memo[[]byte]
 	renderedBytes atomic.Int64
@@ -64,11 +64,11 @@ func NewRenderer(ctx context.Context, kubeVersion string, hosts []string, progre
 	}
 
 	r := &Renderer{
-		ctx:         ctx,
-		binary:      binary,
-		kubeVersion: kubeVersion,
-		slots:       make(chan struct{}, min(runtime.GOMAXPROCS(0), 4)),
-		timeout:     runTimeout,
+		ctx:          ctx,
+		binary:       binary,
+		kubeVersion:  kubeVersion,
+		runSemaphore: make(chan struct{}, min(runtime.GOMAXPROCS(0), 4)),
+		timeout:      runTimeout,
 	}
 	if r.store, err = newStore(ctx, hosts, progress); err != nil {
 		return nil, err
@@ -122,8 +122,8 @@ func (r *Renderer) runTemplate(rel Release, values []byte) ([]byte, error) {
 // runHelm runs Helm in a temporary home directory and returns its output. prepare populates that directory and returns
 // the command-line arguments.
 func (r *Renderer) runHelm(input []byte, prepare func(home string) ([]string, error)) ([]byte, error) {
-	r.slots <- struct{}{}
-	defer func() { <-r.slots }()
+	r.runSemaphore <- struct{}{}
+	defer func() { <-r.runSemaphore }()
 
 	home, err := os.MkdirTemp("", "minato-helm-")
 	if err != nil {

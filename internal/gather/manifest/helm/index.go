@@ -15,9 +15,9 @@ type indexEntry struct{ version, url string }
 // maxIndexNodes limits the estimated number of YAML nodes in an index.yaml.
 const maxIndexNodes = 5_000_000
 
-// estimateNodes estimates the number of nodes in a YAML text. The parser's memory use depends on that number far more
+// estimateYAMLNodes estimates the number of nodes in a YAML text. The parser's memory use depends on that number far more
 // than on the length of the text.
-func estimateNodes(text []byte) (n int) {
+func estimateYAMLNodes(text []byte) (n int) {
 	for _, mark := range []string{",", "[", "{", ":", "?", "-"} {
 		n += bytes.Count(text, []byte(mark))
 	}
@@ -27,7 +27,7 @@ func estimateNodes(text []byte) (n int) {
 // parseIndex parses an index.yaml. It walks the YAML nodes directly, because the decoder's check for duplicate keys
 // takes quadratic time.
 func parseIndex(text []byte) (index, error) {
-	if estimateNodes(text) > maxIndexNodes {
+	if estimateYAMLNodes(text) > maxIndexNodes {
 		return nil, errors.New("its index.yaml has too many entries")
 	}
 

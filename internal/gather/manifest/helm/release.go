@@ -34,8 +34,8 @@ type Release struct {
 	// Err says why the release cannot be rendered.
 	Err error
 
-	chartDirName string   // display name of Chart.Dir
-	defaults     []Values // the chart's values.yaml, which Helm reads itself
+	chartDirName  string   // display name of Chart.Dir
+	defaultValues []Values // the chart's values.yaml, which Helm reads itself
 }
 
 // SetChartDir points the release to a local chart in dir, which must stay within rootDir. displayName formats paths for
@@ -47,7 +47,7 @@ func (rel *Release) SetChartDir(rootDir, dir string, displayName func(string) st
 
 	rel.Chart = local.Chart
 	rel.chartDirName = displayName(dir)
-	rel.defaults = local.Values
+	rel.defaultValues = local.Values
 }
 
 // Failf records an error that would prevent the release from being deployed.
@@ -118,7 +118,7 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 		}
 
 		for _, d := range document.Split("", text) {
-			if !d.Mentions(crdKindLine) && d.IsObject() && isPersistent(d.Header()) {
+			if !d.Mentions(crdKindLine) && d.IsObject() && remainsAfterInstall(d.Header()) {
 				rendered = append(rendered, d)
 			}
 		}
@@ -133,9 +133,9 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 	}
 }
 
-// isPersistent reports whether an object stays in the cluster. Hooks that exist only during a test, an installation or
+// remainsAfterInstall reports whether an object stays in the cluster. Hooks that exist only during a test, an installation or
 // an uninstallation do not.
-func isPersistent(h document.Header) bool {
+func remainsAfterInstall(h document.Header) bool {
 	hook := h.Metadata.Annotations["helm.sh/hook"]
 	if hook == "" {
 		return true
@@ -183,7 +183,7 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 
 		template, isLocal := rel.templateFile(d)
 		doc := document.NewRendered(value, file, run, func(field string) document.Position {
-			position := locateValue(slices.Concat(rel.defaults, rel.Values), d, field)
+			position := locateValue(slices.Concat(rel.defaultValues, rel.Values), d, field)
 			// A standalone chart has no release object to point to, so point to its template.
 			if position.File == "" && isLocal && filepath.Base(file) == ChartFile {
 				return document.Position{File: template}

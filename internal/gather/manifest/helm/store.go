@@ -67,7 +67,7 @@ func (s *store) ensureArchive(c Chart) (string, error) {
 	hash := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", c.Repository, c.Name, c.Version, c.PlainHTTP))
 	file := filepath.Join(s.dir, fmt.Sprintf("%x.tgz", hash))
 	return s.archives.getOrCompute(file, func() (string, error) {
-		offline := len(s.hosts) == 0
+		offline := len(s.allowedHosts) == 0
 		stat, statErr := os.Stat(file)
 		// Use the cached archive, unless it is for a version range, has expired, and can be downloaded again.
 		if statErr == nil && (offline || isExactVersion(c.Version) || time.Since(stat.ModTime()) < versionRangeTTL) {

@@ -116,7 +116,7 @@ func overlayJSON(base, override []byte) []byte {
 	return text
 }
 
-var portVariable = regexp.MustCompile(`(?i)port":"(\$\{[^"]+\})"`)
+var portVariablePattern = regexp.MustCompile(`(?i)port":"(\$\{[^"]+\})"`)
 
 // portVariables returns the unresolved variables that are used as port numbers. A variable in a name survives
 // rendering, but one in a port is lost when a template converts it to a number.
@@ -124,7 +124,7 @@ func (rel Release) portVariables(values []byte) (variables []string) {
 	for _, s := range rel.Settings {
 		values = fmt.Appendf(slices.Clip(values), "%q:%q", s.Name, s.Value)
 	}
-	for _, m := range portVariable.FindAllSubmatch(values, -1) {
+	for _, m := range portVariablePattern.FindAllSubmatch(values, -1) {
 		variables = append(variables, string(m[1]))
 	}
 	return slices.Compact(variables)
@@ -166,16 +166,16 @@ func locateValue(sources []Values, rendered *document.Document, field string) (p
 }
 
 var (
-	// sensitivePath matches the paths of values that are not credentials themselves, but often contain some.
-	sensitivePath = regexp.MustCompile(`(?i)env|config|ur[il]|\b(string)?data|connection|webhook|args|command`)
-	secretValue   = regexp.MustCompile(`[=@]|: `) // embedded settings, or user@host
+	// sensitivePathPattern matches the paths of values that are not credentials themselves, but often contain some.
+	sensitivePathPattern  = regexp.MustCompile(`(?i)env|config|ur[il]|\b(string)?data|connection|webhook|args|command`)
+	sensitiveValuePattern = regexp.MustCompile(`[=@]|: `) // embedded settings, or user@host
 )
 
 // redactValues masks all values that may be secrets in a message, because a template can put any value into its errors.
 func (rel Release) redactValues(message string) string {
 	var secrets []string
 	collectSecret := func(path, text string) {
-		isSecret := redact.IsCredentialName(path) || sensitivePath.MatchString(path) || secretValue.MatchString(text)
+		isSecret := redact.IsCredentialName(path) || sensitivePathPattern.MatchString(path) || sensitiveValuePattern.MatchString(text)
 		if len(text) > 3 && isSecret {
 			// A template may print the value as it is, escaped, or in base64.
 			quoted := strconv.Quote(text)
@@ -189,7 +189,7 @@ func (rel Release) redactValues(message string) string {
 		}
 	}
 
-	for _, v := range slices.Concat(rel.defaults, rel.Values) {
+	for _, v := range slices.Concat(rel.defaultValues, rel.Values) {
 		document.WalkLeaves(v.JSON, "", collectSecret)
 	}
 	for _, s := range rel.Settings {

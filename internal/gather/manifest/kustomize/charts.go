@@ -27,9 +27,9 @@ func (c *cleaner) renderCharts(k *Kustomization) (entries []string) {
 		entries = append(entries, c.addRenderedObjects(result.Documents)...)
 
 		// Even a complete result lacks most hooks and all CRDs, which a patch may target.
-		c.partial = true
+		c.hasSkippedParts = true
 		if !result.Complete {
-			entries = append(entries, c.addGap(UnrenderedSource{
+			entries = append(entries, c.addSourcePlaceholder(UnrenderedSource{
 				Source:    "the chart " + chart.Name,
 				Namespace: chart.Namespace,
 				Release:   cmp.Or(chart.ReleaseName, chart.Name),
@@ -44,10 +44,10 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 	chart := k.HelmCharts[index]
 	rel := helm.Release{
 		Title:       "the release of " + chart.Name,
-		Source:      c.file,
+		Source:      c.kustomizationDoc,
 		SourceField: fmt.Sprintf("helmCharts[%d]", index),
 		Name:        cmp.Or(chart.ReleaseName, chart.NameTemplate, "release-name"),
-		Namespace:   cmp.Or(chart.Namespace, k.Namespace, c.outerNamespace, "default"),
+		Namespace:   cmp.Or(chart.Namespace, k.Namespace, c.topLevelNamespace, "default"),
 		KubeVersion: chart.KubeVersion,
 		APIVersions: chart.ApiVersions,
 		Chart:       helm.Chart{Repository: chart.Repo, Name: chart.Name, Version: chart.Version},
@@ -87,7 +87,7 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 		addFile(chart.ValuesFile)
 	}
 
-	rel.AddValuesField(c.file, rel.SourceField+".valuesInline")
+	rel.AddValuesField(c.kustomizationDoc, rel.SourceField+".valuesInline")
 	if chart.ValuesMerge == "merge" {
 		slices.Reverse(rel.Values)
 		if chart.ValuesFile == "" {

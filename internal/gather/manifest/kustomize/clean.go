@@ -20,7 +20,7 @@ import (
 
 // A gap is a placeholder object for an UnrenderedSource. It passes through the overlays like any other object, which
 // reveals the namespace that the source's objects would get.
-const gapVersion, gapAnnotation = "kustomize.minato.io/v1", "kustomize.minato.io/gap"
+const placeholderAPIVersion, placeholderAnnotation = "kustomize.minato.io/v1", "kustomize.minato.io/gap"
 
 const reasonNoPlugins = "minato runs no plugin of kustomize, so this one is left out"
 
@@ -32,8 +32,8 @@ var remotePattern = regexp.MustCompile(`(?i)://|^https?:|^[\w-]+@|^github\.com[:
 // deprecated fields, because the library would print warnings about them.
 type cleaner struct {
 	*build
-	dir  string
-	file *document.Document
+	dir              string
+	kustomizationDoc *document.Document
 }
 
 // cleanKustomization rewrites k in place so that it is safe to pass to kustomize.
@@ -42,7 +42,7 @@ func (c *cleaner) cleanKustomization(k *Kustomization) {
 	k.Resources = c.cleanSources("resources", k.Resources, k)
 	k.Components = c.cleanSources("components", k.Components, k)
 	if c.dir == c.Dir { // the top-level kustomization
-		c.outerNamespace = k.Namespace
+		c.topLevelNamespace = k.Namespace
 		k.Resources = append(k.Resources, c.addRenderedObjects(c.Objects)...)
 	}
 
@@ -61,14 +61,14 @@ func (c *cleaner) cleanKustomization(k *Kustomization) {
 
 	var replacements []types.ReplacementField
 	for _, r := range k.Replacements {
-		if c.localizeEntry("replacements", &r.Path) {
+		if c.rewriteToLocalPath("replacements", &r.Path) {
 			replacements = append(replacements, r)
 		}
 	}
 	k.Replacements = replacements
 
 	c.cleanPatches(k)
-	if path := k.OpenAPI["path"]; path != "" && c.localizeEntry("openapi", &path) {
+	if path := k.OpenAPI["path"]; path != "" && c.rewriteToLocalPath("openapi", &path) {
 		openapi.ResetOpenAPI() // otherwise the library keeps the first schema that it parsed
 		k.OpenAPI = map[string]string{"path": path}
 		c.schemaReplaced = true
@@ -103,24 +103,24 @@ func (c *cleaner) localPath(entry string) (string, bool) {
 // reportProblem records that a part of the kustomization was removed. The position is the line that contains entry, or
 // else the field.
 func (c *cleaner) reportProblem(field, entry, reason string, warning bool) {
-	position, found := c.file.FindLine(entry)
+	position, found := c.kustomizationDoc.FindLine(entry)
 	if entry == "" || !found {
-		position = c.file.Locate(field)
+		position = c.kustomizationDoc.Locate(field)
 	}
 	c.Problems = append(c.Problems, document.Diagnostic{Position: position, Reason: reason, Warning: warning})
-	c.partial = true
+	c.hasSkippedParts = true
 }
 
 func (c *cleaner) warnSkipped(field, reason string) { c.reportProblem(field, "", reason, true) }
 
-// localizeEntry rewrites *entry to a safe local path and reports whether it may be kept. If not, it records a problem.
+// rewriteToLocalPath rewrites *entry to a safe local path and reports whether it may be kept. If not, it records a problem.
 // An empty entry is kept unchanged.
-func (c *cleaner) localizeEntry(field string, entry *string) bool {
-	return c.localizeNamedEntry(field, entry, entryName(*entry))
+func (c *cleaner) rewriteToLocalPath(field string, entry *string) bool {
+	return c.rewriteToLocalPathNamed(field, entry, entryName(*entry))
 }
 
-// localizeNamedEntry is like localizeEntry, but refers to the entry as displayName in messages.
-func (c *cleaner) localizeNamedEntry(field string, entry *string, displayName string) bool {
+// rewriteToLocalPathNamed is like rewriteToLocalPath, but refers to the entry as displayName in messages.
+func (c *cleaner) rewriteToLocalPathNamed(field string, entry *string, displayName string) bool {
 	path, ok := c.localPath(*entry)
 	_, err := os.Stat(resolvePath(c.dir, *entry))
 	switch {
@@ -154,7 +154,7 @@ func entryName(entry string) string {
 // cleanFiles returns the entries that refer to local files, rewritten to safe paths.
 func (c *cleaner) cleanFiles(field string, entries []string) (kept []string) {
 	for _, entry := range entries {
-		if c.localizeEntry(field, &entry) {
+		if c.rewriteToLocalPath(field, &entry) {
 			kept = append(kept, entry)
 		}
 	}
@@ -167,12 +167,12 @@ func (c *cleaner) cleanSources(field string, entries []string, k *Kustomization)
 	for _, entry := range entries {
 		if path := resolvePath(c.dir, entry); entry != "" && isEmptyDir(path) {
 			c.reportProblem(field, entry, entry+": the folder is empty, as that of a submodule is before its checkout", true)
-		} else if c.localizeEntry(field, &entry) {
+		} else if c.rewriteToLocalPath(field, &entry) {
 			kept = append(kept, entry)
 			continue
 		}
 
-		gap := c.addGap(UnrenderedSource{Source: "the base " + entryName(entry)})
+		gap := c.addSourcePlaceholder(UnrenderedSource{Source: "the base " + entryName(entry)})
 		if field == "resources" {
 			kept = append(kept, gap)
 		} else {
@@ -190,21 +190,21 @@ func isEmptyDir(path string) bool {
 	return err == nil && len(entries) == 0
 }
 
-// addGap creates a placeholder object for an unrendered source and returns the resource entry for it.
-func (c *cleaner) addGap(g UnrenderedSource) string {
-	name := fmt.Sprint("gap-", len(c.gaps))
+// addSourcePlaceholder creates a placeholder object for an unrendered source and returns the resource entry for it.
+func (c *cleaner) addSourcePlaceholder(g UnrenderedSource) string {
+	name := fmt.Sprint("gap-", len(c.sourcesByPlaceholder))
 	namespace, _ := json.Marshal(g.Namespace) // cannot fail for a string
-	c.gaps[name] = g
+	c.sourcesByPlaceholder[name] = g
 	return c.addVirtualFile(fmt.Appendf(nil,
 		`{"apiVersion": %q, "kind": "Gap", "metadata": {"name": %q, "namespace": %s, "annotations": {%q: %[2]q}}}`,
-		gapVersion, name, namespace, gapAnnotation))
+		placeholderAPIVersion, name, namespace, placeholderAnnotation))
 }
 
 // addVirtualFile serves text to kustomize as an in-memory file and returns the entry for it. Inlining the text would be
 // unsafe, because kustomize treats an entry that is not a valid object as a path.
 func (c *cleaner) addVirtualFile(text []byte) string {
-	name := fmt.Sprint(".minato-", len(c.servedFiles))
-	c.servedFiles[filepath.Join(c.dir, name)] = text
+	name := fmt.Sprint(".minato-", len(c.inMemoryFiles))
+	c.inMemoryFiles[filepath.Join(c.dir, name)] = text
 	return "./" + name
 }
 
@@ -223,7 +223,7 @@ func (c *cleaner) cleanPlugins(field string, entries []string, k *Kustomization)
 				c.reportProblem(field, strings.TrimSpace(entry), reasonNoPlugins, true)
 				// A skipped generator might have produced any object, so leave a gap, unless it only generates Secrets.
 				if field == "generators" && !secretGeneratorKind.MatchString(h.Kind) {
-					gap := c.addGap(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)})
+					gap := c.addSourcePlaceholder(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)})
 					k.Resources = append(k.Resources, gap)
 				}
 			}
@@ -281,7 +281,7 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 	var files []string
 	for _, entry := range g.FileSources {
 		key, path := splitFileSource(entry)
-		if c.localizeNamedEntry(field, &path, generatorEntryName(field, entry)) {
+		if c.rewriteToLocalPathNamed(field, &path, generatorEntryName(field, entry)) {
 			files = append(files, key+"="+path)
 			c.generatorFiles[resolvePath(c.dir, path)] = true
 		}
@@ -289,7 +289,7 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 
 	var envs []string
 	for _, entry := range g.EnvSources {
-		if c.localizeNamedEntry(field, &entry, generatorEntryName(field, entry)) {
+		if c.rewriteToLocalPathNamed(field, &entry, generatorEntryName(field, entry)) {
 			envs = append(envs, entry)
 		}
 	}
@@ -310,8 +310,8 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 	})
 
 	// The object to merge with may be in a skipped source, so generate a separate object under another name.
-	if c.lenient && g.Behavior != "" {
-		g.Name = fmt.Sprint(g.Name, "-", len(c.servedFiles))
+	if c.allowUnmatchedPatches && g.Behavior != "" {
+		g.Name = fmt.Sprint(g.Name, "-", len(c.inMemoryFiles))
 		g.Behavior = ""
 	}
 }

@@ -14,10 +14,10 @@ import (
 // nameAtEnd matches a name at the end of a phrase, without the punctuation after it.
 const nameAtEnd = `\S*[^\s:"']`
 
-// knownCause is an allowlist of the phrases in kustomize's errors that are safe to show. The errors may also quote
+// safeErrorPhrases is an allowlist of the phrases in kustomize's errors that are safe to show. The errors may also quote
 // whole patches, objects and Secret literals, so all other text is dropped. A phrase may contain only the names of
 // files, objects and fields.
-var knownCause = regexp.MustCompile(strings.Join([]string{
+var safeErrorPhrases = regexp.MustCompile(strings.Join([]string{
 	// Files and directories.
 	`accumulating resources from '[^']+'`,
 	`cycle detected: candidate root '[^']+' contains visited root '[^']+'`,
@@ -96,8 +96,8 @@ var knownCause = regexp.MustCompile(strings.Join([]string{
 var (
 	// readDirAsFileError matches the error from kustomize first trying to read a directory as a file.
 	readDirAsFileError = regexp.MustCompile(`accumulating resources from '[^']*': file does not exist'`)
-	// definiteFailure matches errors that cannot be caused by a part that minato removed.
-	definiteFailure = regexp.MustCompile(`already registered id|cycle detected`)
+	// definiteFailurePattern matches errors that cannot be caused by a part that minato removed.
+	definiteFailurePattern = regexp.MustCompile(`already registered id|cycle detected`)
 	// resourceID matches an id that kustomize prints as a Go value.
 	resourceID = regexp.MustCompile(`resid\.ResId\{.*?Kind:"(\w*)".*?Name:"([^"]*)"[^}]*\}`)
 	quotedPath = regexp.MustCompile(`'[^']+'`)
@@ -122,7 +122,7 @@ func (b *build) describeFailure(err error) document.Diagnostic {
 	message := unescapeMessage(err.Error())
 	position := b.locateFailure(message)
 	reason := b.extractCauses(message)
-	if b.partial && !definiteFailure.MatchString(reason) {
+	if b.hasSkippedParts && !definiteFailurePattern.MatchString(reason) {
 		return document.Diagnostic{
 			Position: position,
 			Warning:  true,
@@ -141,12 +141,12 @@ func unescapeMessage(message string) string {
 // locateFailure returns the position of the inline patch that a message refers to, or else the kustomization file.
 func (b *build) locateFailure(message string) document.Position {
 	for _, p := range b.patches {
-		if p.inline != nil && strings.Contains(message, "[patch: "+unescapeMessage(strconv.Quote(p.text))+"]") {
-			return p.inline.Locate(p.field)
+		if p.parentKustomization != nil && strings.Contains(message, "[patch: "+unescapeMessage(strconv.Quote(p.text))+"]") {
+			return p.parentKustomization.Locate(p.field)
 		}
 	}
-	if p := b.failedJSONPatch(message); p != nil && p.inline != nil {
-		return p.inline.Locate(p.field)
+	if p := b.failedJSONPatch(message); p != nil && p.parentKustomization != nil {
+		return p.parentKustomization.Locate(p.field)
 	}
 	return document.Position{File: b.DisplayName(cmp.Or(FindFile(b.Dir), b.Dir))}
 }
@@ -198,7 +198,7 @@ func (b *build) extractCauses(message string) string {
 	message = resourceID.ReplaceAllString(message, "$1 $2")
 
 	var causes []string
-	for _, cause := range knownCause.FindAllString(message, maxCauses) {
+	for _, cause := range safeErrorPhrases.FindAllString(message, maxCauses) {
 		cause = quotedPath.ReplaceAllStringFunc(strings.TrimSpace(cause), b.shortenPath)
 		if !slices.Contains(causes, cause) {
 			causes = append(causes, cause)

@@ -23,22 +23,22 @@ type build struct {
 	Target
 	Result
 
-	repoRoot        string                      // files outside this directory are not read
-	outerNamespace  string                      // the target's namespace, for charts in its bases
-	lenient         bool                        // patches may match no object
-	partial         bool                        // part of a kustomization was removed
-	schemaReplaced  bool                        // a kustomization replaced the OpenAPI schemas
-	syntaxProblem   *document.Diagnostic        // why a file could not be parsed
-	servedFiles     map[string][]byte           // cleaned kustomizations and virtual files, by path
-	gaps            map[string]UnrenderedSource // by name of the placeholder object
-	patches         []patch                     // overlay patches come before base patches
-	generatorFiles  map[string]bool             // inputs of generators, which need not be YAML
-	documentsByFile map[string][]*document.Document
+	repoRoot              string                      // files outside this directory are not read
+	topLevelNamespace     string                      // the target's namespace, for charts in its bases
+	allowUnmatchedPatches bool                        // patches may match no object
+	hasSkippedParts       bool                        // part of a kustomization was removed
+	schemaReplaced        bool                        // a kustomization replaced the OpenAPI schemas
+	syntaxProblem         *document.Diagnostic        // why a file could not be parsed
+	inMemoryFiles         map[string][]byte           // cleaned kustomizations and virtual files, by path
+	sourcesByPlaceholder  map[string]UnrenderedSource // by name of the placeholder object
+	patches               []patch                     // overlay patches come before base patches
+	generatorFiles        map[string]bool             // inputs of generators, which need not be YAML
+	documentsByFile       map[string][]*document.Document
 }
 
 // ReadFile implements filesys.FileSystem. It returns a cleaned copy in place of each kustomization.
 func (b *build) ReadFile(path string) ([]byte, error) {
-	if text, ok := b.servedFiles[path]; ok {
+	if text, ok := b.inMemoryFiles[path]; ok {
 		return text, nil
 	}
 
@@ -72,7 +72,7 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	if err := k.Unmarshal(text); err != nil {
 		// Never pass the raw text to the library. With keys such as 1 and "1", parsing may succeed on its next attempt, which
 		// would bypass cleaning.
-		if list := foreignObjects(b.loadDocuments(path)); list != nil {
+		if list := listOfNonKustomizeObjects(b.loadDocuments(path)); list != nil {
 			return list, nil
 		}
 		_, b.syntaxProblem = doc.JSON()
@@ -84,15 +84,15 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	return b.serveKustomization(path, doc, &k, isTarget)
 }
 
-// foreignObjects returns the documents as a List if none of them belongs to kustomize's API, and nil otherwise. It is
+// listOfNonKustomizeObjects returns the documents as a List if none of them belongs to kustomize's API, and nil otherwise. It is
 // for files that are only named like a kustomization. The library accepts a List as a resource, but never as a
 // kustomization.
-func foreignObjects(documents []*document.Document) []byte {
+func listOfNonKustomizeObjects(documents []*document.Document) []byte {
 	var items [][]byte
 	for _, d := range documents {
 		value, _ := d.JSON()
 		switch {
-		case isForeignAPI(d.Header().APIVersion):
+		case isNonKustomizeAPI(d.Header().APIVersion):
 			items = append(items, canonicalJSON(value))
 		case string(value) != "null":
 			return nil
@@ -104,7 +104,7 @@ func foreignObjects(documents []*document.Document) []byte {
 // CleanedAbs implements filesys.FileSystem. It fails for virtual files, because kustomize retries an invalid file as a
 // directory, and a real directory could have the same name.
 func (b *build) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
-	if _, virtual := b.servedFiles[path]; virtual {
+	if _, virtual := b.inMemoryFiles[path]; virtual {
 		return "", "", fs.ErrInvalid
 	}
 	return b.FileSystem.CleanedAbs(path)
@@ -164,12 +164,12 @@ func (b *build) serveKustomization(
 		b.Edit(k)
 	}
 
-	c := &cleaner{build: b, dir: filepath.Dir(path), file: doc}
+	c := &cleaner{build: b, dir: filepath.Dir(path), kustomizationDoc: doc}
 	c.cleanKustomization(k)
 	k.BuildMetadata = []string{types.OriginAnnotations}
 
 	text, err := json.Marshal(k)
-	b.servedFiles[path] = text
+	b.inMemoryFiles[path] = text
 	return text, err
 }
 

@@ -106,7 +106,7 @@ func ReadOutline(file string) (outline Outline) {
 	for _, d := range document.Split(file, text) {
 		value, _ := d.JSON()
 		k := document.DecodeLenient[Kustomization](value)
-		outline.IsOtherKind = outline.IsOtherKind || isForeignAPI(k.APIVersion)
+		outline.IsOtherKind = outline.IsOtherKind || isNonKustomizeAPI(k.APIVersion)
 		outline.IsComponent = outline.IsComponent || k.Kind == types.ComponentKind
 
 		k.FixKustomization()
@@ -118,8 +118,8 @@ func ReadOutline(file string) (outline Outline) {
 	return outline
 }
 
-// isForeignAPI reports whether apiVersion is set and belongs to an API other than kustomize's.
-func isForeignAPI(apiVersion string) bool {
+// isNonKustomizeAPI reports whether apiVersion is set and belongs to an API other than kustomize's.
+func isNonKustomizeAPI(apiVersion string) bool {
 	return apiVersion != "" && !strings.HasPrefix(apiVersion, "kustomize.config.k8s.io/")
 }
 
@@ -133,10 +133,10 @@ func Render(t Target) Result {
 
 	b := newBuild(t)
 	objects, err := b.run()
-	if err != nil && b.partial {
+	if err != nil && b.hasSkippedParts {
 		// A patch may target an object from a skipped source, so retry and let patches match nothing.
 		b = newBuild(t)
-		b.lenient = true
+		b.allowUnmatchedPatches = true
 		objects, err = b.run()
 	}
 	if err == nil {
@@ -155,13 +155,13 @@ func Render(t Target) Result {
 
 func newBuild(t Target) *build {
 	return &build{
-		FileSystem:      filesys.MakeFsOnDisk(),
-		Target:          t,
-		repoRoot:        cmp.Or(document.GitRoot(t.Dir), t.RootDir),
-		servedFiles:     map[string][]byte{},
-		generatorFiles:  map[string]bool{},
-		documentsByFile: map[string][]*document.Document{},
-		gaps:            map[string]UnrenderedSource{},
+		FileSystem:           filesys.MakeFsOnDisk(),
+		Target:               t,
+		repoRoot:             cmp.Or(document.GitRoot(t.Dir), t.RootDir),
+		inMemoryFiles:        map[string][]byte{},
+		generatorFiles:       map[string]bool{},
+		documentsByFile:      map[string][]*document.Document{},
+		sourcesByPlaceholder: map[string]UnrenderedSource{},
 	}
 }
 
@@ -188,8 +188,8 @@ func (b *build) collectDocuments(objects resmap.ResMap) error {
 			continue
 		}
 
-		if o.GetApiVersion() == gapVersion {
-			gap := b.gaps[o.GetAnnotations()[gapAnnotation]]
+		if o.GetApiVersion() == placeholderAPIVersion {
+			gap := b.sourcesByPlaceholder[o.GetAnnotations()[placeholderAnnotation]]
 			gap.Namespace = o.GetNamespace()
 			b.Unrendered = append(b.Unrendered, gap)
 			continue

@@ -17,10 +17,10 @@ import (
 // patch records one document of a patch, and where it is defined.
 type patch struct {
 	*document.Document
-	target *types.Selector    // nil if the document names its object
-	inline *document.Document // the kustomization that contains it; nil for a patch file
-	field  string             // its field in that kustomization
-	text   string             // the whole inline patch, as kustomize quotes it
+	target              *types.Selector    // nil if the document names its object
+	parentKustomization *document.Document // the kustomization that contains it; nil for a patch file
+	field               string             // its field in that kustomization
+	text                string             // the whole inline patch, as kustomize quotes it
 }
 
 // mayChange reports whether the patch may apply to a rendered object. Names match by substring, because a prefix or
@@ -37,23 +37,23 @@ func (p patch) mayChange(o document.Header) bool {
 // fieldLocator finds the source positions of a rendered object's fields. kustomize itself records only the source file.
 type fieldLocator struct {
 	*build
-	file  string
-	value []byte
+	sourceFile   string
+	renderedJSON []byte
 }
 
 // locate returns the position of a field in the object's source file, or in the patch that changed the field.
 func (r *fieldLocator) locate(field string) document.Position {
-	header := document.DecodeLenient[document.Header](r.value)
+	header := document.DecodeLenient[document.Header](r.renderedJSON)
 	original := r.originalDocument(header)
 	// A ConfigMap whose source document has another kind was made by a configMapGenerator.
 	if key, ok := strings.CutPrefix(field, "data["); ok && original.Header().Kind != header.Kind {
-		value := document.DecodeLenient[string](original.WithContent(r.value).Field(field))
+		value := document.DecodeLenient[string](original.WithContent(r.renderedJSON).Field(field))
 		position := r.locateGeneratedKey(header.Metadata.Name, strings.TrimSuffix(key, "]"), value)
 		return cmp.Or(position, original.Locate(field))
 	}
 
 	path := strings.FieldsFunc(document.DottedPath(field), func(c rune) bool { return c == '.' })
-	renderedValue := valueAt(original.WithContent(r.value), field)
+	renderedValue := valueAt(original.WithContent(r.renderedJSON), field)
 	if len(path) == 0 || bytes.Equal(renderedValue, valueAt(original, field)) {
 		return original.Locate(field)
 	}
@@ -86,7 +86,7 @@ func isListIndex(key string) bool {
 // locateGeneratedKey returns the source of a key in a generated ConfigMap: either the line that assigns the value, or a
 // whole file.
 func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Position {
-	for _, kustomization := range append([]string{r.file}, r.Files...) {
+	for _, kustomization := range append([]string{r.sourceFile}, r.Files...) {
 		if !IsKustomizationFile(kustomization) {
 			continue
 		}
@@ -104,7 +104,7 @@ func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Posi
 		}
 	}
 
-	if file := GeneratorFile(r.file, name, key); file != "" {
+	if file := GeneratorFile(r.sourceFile, name, key); file != "" {
 		return document.Position{File: r.DisplayName(file)}
 	}
 	return document.Position{}
@@ -118,8 +118,8 @@ func (r *fieldLocator) locateInPatches(o document.Header, parent string, words .
 		if !found || !p.mayChange(o) || !p.Mentions(parent) {
 			continue
 		}
-		if p.inline != nil {
-			return p.inline.Locate(p.field), true
+		if p.parentKustomization != nil {
+			return p.parentKustomization.Locate(p.field), true
 		}
 		return position, true
 	}
@@ -128,12 +128,12 @@ func (r *fieldLocator) locateInPatches(o document.Header, parent string, words .
 
 // originalDocument returns the document that an object was rendered from, or else the first document of its file.
 func (r *fieldLocator) originalDocument(o document.Header) *document.Document {
-	best := r.closestDocument(o, r.file)
+	best := r.closestDocument(o, r.sourceFile)
 	if best == nil { // a patch may have overwritten the origin annotation
 		best = r.closestDocument(o, r.Files...)
 	}
 	if best == nil {
-		return r.firstDocument(cmp.Or(r.file, FindFile(r.Dir), r.Dir))
+		return r.firstDocument(cmp.Or(r.sourceFile, FindFile(r.Dir), r.Dir))
 	}
 	return best
 }

@@ -69,7 +69,7 @@ func patchFiles(dir string, k Kustomization) (files []string) {
 
 // cleanPatch returns the patches to pass to kustomize in place of p, and records where p is defined.
 func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
-	if !c.localizeEntry(field, &p.Path) {
+	if !c.rewriteToLocalPath(field, &p.Path) {
 		return nil
 	}
 
@@ -87,14 +87,14 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 
 		record := patch{Document: d, target: p.Target}
 		if p.Path == "" {
-			record.inline = c.file
+			record.parentKustomization = c.kustomizationDoc
 			record.field = field
 			record.text = strings.TrimSpace(p.Patch)
 		}
 		c.patches = append(c.patches, record)
 
 		// In lenient mode, give the patch an explicit target: kustomize then accepts that it matches nothing.
-		if h := d.Header(); c.lenient && p.Target == nil && h.Kind != "" {
+		if h := d.Header(); c.allowUnmatchedPatches && p.Target == nil && h.Kind != "" {
 			value, _ := d.JSON()
 			patches = append(patches, Patch{
 				Patch:   string(value),

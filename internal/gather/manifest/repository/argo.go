@@ -59,7 +59,7 @@ type argoSource struct {
 }
 
 // applicationDeployers returns one deployer for each source of an Argo CD Application.
-func applicationDeployers(value []byte, origin *location) (deployers []deployer) {
+func applicationDeployers(value []byte, origin *deployerFile) (deployers []deployer) {
 	a := document.DecodeLenient[argoApplication](value)
 	destination := a.Spec.Destination
 	// An unresolved ApplicationSet parameter becomes a variable, which is later treated as an unknown value.
@@ -81,10 +81,10 @@ func applicationDeployers(value []byte, origin *location) (deployers []deployer)
 		}
 
 		d := deployer{
-			cluster:    cluster,
-			namespace:  destination.Namespace,
-			fileFilter: s.newFileFilter(),
-			edit:       s.editKustomization,
+			targetCluster:     cluster,
+			defaultNamespace:  destination.Namespace,
+			fileFilter:        s.newFileFilter(),
+			editKustomization: s.editKustomization,
 			UnrenderedSource: UnrenderedSource{
 				Namespace: destination.Namespace,
 				Release:   cmp.Or(s.Helm.ReleaseName, a.Metadata.Name),

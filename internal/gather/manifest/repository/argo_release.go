@@ -24,7 +24,7 @@ type argoHelm struct {
 
 // newRelease returns the Helm release for a source. field is the path of the source within the Application, and
 // chartDir is empty for a remote chart.
-func (s argoSource) newRelease(application []byte, field, chartDir string, origin *location) *chartRelease {
+func (s argoSource) newRelease(application []byte, field, chartDir string, origin *deployerFile) *chartRelease {
 	return &chartRelease{
 		origin: origin,
 		dir:    chartDir,
@@ -44,7 +44,7 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 			rel.Namespace = cmp.Or(h.Namespace, rel.Namespace)
 			for _, entry := range h.ValueFiles {
 				file := resolveValuesFile(entry, chartDir, origin)
-				if file != "" && d.addValuesFile(rel, origin.boundaryDir(), file) {
+				if file != "" && d.addValuesFile(rel, origin.allowedDir(), file) {
 					continue
 				}
 
@@ -89,7 +89,7 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 
 // resolveValuesFile returns the local path for an entry of valueFiles. It returns "" if the entry is a URL, contains
 // variables or wildcards, or is not in this repository.
-func resolveValuesFile(entry, chartDir string, origin *location) string {
+func resolveValuesFile(entry, chartDir string, origin *deployerFile) string {
 	_, relPath, _ := strings.Cut(entry, "/")
 	isDynamic := strings.Contains(entry, "$ARGOCD_") || strings.ContainsAny(entry, "{*?[")
 	if entry == "" || strings.Contains(entry, "://") || isDynamic {
@@ -98,7 +98,7 @@ func resolveValuesFile(entry, chartDir string, origin *location) string {
 
 	switch {
 	case strings.HasPrefix(entry, "$") || (chartDir != "" && path.IsAbs(entry)): // relative to a repository root
-		if folder := origin.resolveDir(path.Dir(relPath), alwaysLocal); folder != "" {
+		if folder := origin.resolveDir(path.Dir(relPath), assumeLocalSource); folder != "" {
 			return filepath.Join(folder, path.Base(relPath))
 		}
 	case chartDir != "":
@@ -108,10 +108,10 @@ func resolveValuesFile(entry, chartDir string, origin *location) string {
 }
 
 // isLocalValuesSource reports whether a valueFiles entry of the form "$ref/path" refers to this repository.
-func isLocalValuesSource(application []byte, entry string, origin *location) bool {
+func isLocalValuesSource(application []byte, entry string, origin *deployerFile) bool {
 	for _, written := range document.DecodeLenient[argoApplication](application).Spec.Sources {
 		if s := document.DecodeLenient[argoSource](written); strings.HasPrefix(entry, "$"+s.Ref+"/") {
-			return s.isClonedAt(origin.boundaryDir())
+			return s.isClonedAt(origin.allowedDir())
 		}
 	}
 	return false

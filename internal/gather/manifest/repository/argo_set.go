@@ -22,10 +22,10 @@ import (
 	"minato/internal/model"
 )
 
-// parameters holds the template values for one Application of an ApplicationSet. Its structure is user-defined.
-type parameters = map[string]any
+// templateParameters holds the template values for one Application of an ApplicationSet. Its structure is user-defined.
+type templateParameters = map[string]any
 
-type argoSet struct {
+type argoApplicationSet struct {
 	GoTemplate    bool              `json:"goTemplate"`
 	Generators    []json.RawMessage `json:"generators"`
 	TemplatePatch string            `json:"templatePatch"`
@@ -34,25 +34,25 @@ type argoSet struct {
 
 type argoGenerator struct {
 	List *struct {
-		Elements []parameters `json:"elements"`
+		Elements []templateParameters `json:"elements"`
 	} `json:"list"`
 	Clusters *struct {
 		Selector struct {
 			MatchLabels map[string]string `json:"matchLabels"`
 		} `json:"selector"`
-		Values parameters `json:"values"`
+		Values templateParameters `json:"values"`
 	} `json:"clusters"`
 	Matrix *struct {
 		Generators [2]json.RawMessage `json:"generators"`
 	} `json:"matrix"`
 	Git *struct {
-		Directories []argoPattern `json:"directories"`
-		Files       []argoPattern `json:"files"`
-		Values      parameters    `json:"values"`
+		Directories []gitGeneratorPath `json:"directories"`
+		Files       []gitGeneratorPath `json:"files"`
+		Values      templateParameters `json:"values"`
 	} `json:"git"`
 }
 
-type argoPattern struct {
+type gitGeneratorPath struct {
 	Path    string `json:"path"`
 	Exclude bool   `json:"exclude"`
 }
@@ -63,8 +63,8 @@ var sourceOrDestinationPattern = regexp.MustCompile(`\b(sources?|destination)"?:
 
 // applicationSetDeployers returns the deployers of all Applications that can be generated from the files. Each
 // generator that cannot be evaluated yields one deployer without a directory, which is later reported as unrendered.
-func applicationSetDeployers(value []byte, origin *location) (deployers []deployer) {
-	s := document.DecodeLenient[withSpec[argoSet]](value).Spec
+func applicationSetDeployers(value []byte, origin *deployerFile) (deployers []deployer) {
+	s := document.DecodeLenient[objectWithSpec[argoApplicationSet]](value).Spec
 	for _, generator := range s.Generators {
 		generated := s.runGenerator(generator, origin)
 		// minato does not apply template overrides. If one changes the source or destination, the result is unknown.
@@ -90,19 +90,19 @@ func applicationSetDeployers(value []byte, origin *location) (deployers []deploy
 }
 
 // runGenerator returns the parameter sets of a list, clusters, matrix or git generator. It returns nil for other types.
-func (s argoSet) runGenerator(generator []byte, origin *location) (generated []parameters) {
+func (s argoApplicationSet) runGenerator(generator []byte, origin *deployerFile) (generated []templateParameters) {
 	switch g := document.DecodeLenient[argoGenerator](generator); {
 	case g.List != nil:
 		return g.List.Elements
 	case g.Clusters != nil: // one synthetic cluster represents all clusters with these labels
 		labels := g.Clusters.Selector.MatchLabels
 		name := cmp.Or(normalizeName(k8slabels.Set(labels).String()), inClusterName)
-		return []parameters{{
+		return []templateParameters{{
 			"name":           name,
 			"nameNormalized": name,
 			"server":         name,
 			"values":         g.Clusters.Values,
-			"metadata":       parameters{"labels": labels},
+			"metadata":       templateParameters{"labels": labels},
 		}}
 	case g.Matrix != nil:
 		// Combine each result of the first generator with each result of the second, which may use the first's parameters.
@@ -117,7 +117,7 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 		}
 	case g.Git != nil && origin != nil:
 		// Use the first candidate for the repository root in which the patterns match anything.
-		for _, top := range origin.candidateRoots() {
+		for _, top := range origin.candidateRepoDirs() {
 			generated = append(s.generateFromDirs(top, g.Git.Directories), s.generateFromFiles(top, g.Git.Files, origin)...)
 			if len(generated) > 0 {
 				break
@@ -125,7 +125,7 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 		}
 		for _, p := range generated {
 			rawValues, _ := json.Marshal(g.Git.Values) // cannot fail: the values were decoded from JSON
-			values := document.DecodeLenient[parameters](s.substituteParameters(rawValues, p))
+			values := document.DecodeLenient[templateParameters](s.substituteParameters(rawValues, p))
 			p["values"] = mergeMaps(values, asParameters(p["values"]))
 		}
 	}
@@ -134,7 +134,7 @@ func (s argoSet) runGenerator(generator []byte, origin *location) (generated []p
 
 // filterBySelector returns the elements that match the generator's selector. The selector is built by hand, because its
 // values need not be valid label values.
-func filterBySelector(elements []parameters, generator []byte) []parameters {
+func filterBySelector(elements []templateParameters, generator []byte) []templateParameters {
 	labelSelector := document.DecodeLenient[struct {
 		Selector metav1.LabelSelector `json:"selector"`
 	}](generator).Selector
@@ -156,7 +156,7 @@ func filterBySelector(elements []parameters, generator []byte) []parameters {
 		return elements
 	}
 
-	return slices.DeleteFunc(slices.Clone(elements), func(p parameters) bool {
+	return slices.DeleteFunc(slices.Clone(elements), func(p templateParameters) bool {
 		values := map[string]string{}
 		for _, r := range selector {
 			if value, found := lookupParameter(p, r.Key); found {
@@ -167,17 +167,17 @@ func filterBySelector(elements []parameters, generator []byte) []parameters {
 	})
 }
 
-func asParameters(value any) parameters {
-	p, _ := value.(parameters)
+func asParameters(value any) templateParameters {
+	p, _ := value.(templateParameters)
 	return p
 }
 
 // generateFromDirs implements the git directory generator: one parameter set for each matching directory below top.
-func (s argoSet) generateFromDirs(top string, patterns []argoPattern) (generated []parameters) {
+func (s argoApplicationSet) generateFromDirs(top string, patterns []gitGeneratorPath) (generated []templateParameters) {
 	for _, include := range patterns {
 		for _, dir := range globDirs(top, strings.Split(path.Clean(include.Path), "/")) {
 			relPath := filepath.ToSlash(strings.TrimPrefix(dir, top+string(filepath.Separator)))
-			excludes := func(p argoPattern) bool {
+			excludes := func(p gitGeneratorPath) bool {
 				matches, _ := path.Match(path.Clean(p.Path), relPath)
 				return p.Exclude && matches
 			}
@@ -207,7 +207,7 @@ func globDirs(top string, pattern []string) (dirs []string) {
 
 // generateFromFiles implements the git file generator: one parameter set for each object in the matching files below
 // top.
-func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *location) (generated []parameters) {
+func (s argoApplicationSet) generateFromFiles(top string, patterns []gitGeneratorPath, origin *deployerFile) (generated []templateParameters) {
 	for _, include := range patterns {
 		// Walk only the directory before the first wildcard. The "x" stands for the rest of the name that path.Dir removes.
 		fixed, _, _ := strings.Cut(include.Path, "*")
@@ -223,7 +223,7 @@ func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *l
 
 		_ = filepath.WalkDir(start, func(file string, _ fs.DirEntry, _ error) error { // the callback never fails
 			relPath := filepath.ToSlash(strings.TrimPrefix(file, top+string(filepath.Separator)))
-			excludes := func(p argoPattern) bool { return p.Exclude && compileGlob(p.Path).MatchString(relPath) }
+			excludes := func(p gitGeneratorPath) bool { return p.Exclude && compileGlob(p.Path).MatchString(relPath) }
 			if !pattern.MatchString(relPath) || !document.IsFile(file) || slices.ContainsFunc(patterns, excludes) {
 				return nil
 			}
@@ -231,9 +231,9 @@ func (s argoSet) generateFromFiles(top string, patterns []argoPattern, origin *l
 			for _, d := range origin.loadDocuments(file) {
 				value, _ := d.JSON()
 				// A document holds either a list of parameter sets or a single one.
-				elements := document.DecodeLenient[[]parameters](value)
-				if element := document.DecodeLenient[parameters](value); element != nil {
-					elements = []parameters{element}
+				elements := document.DecodeLenient[[]templateParameters](value)
+				if element := document.DecodeLenient[templateParameters](value); element != nil {
+					elements = []templateParameters{element}
 				}
 				for _, e := range elements {
 					generated = append(generated, mergeMaps(e, s.pathParameters(path.Dir(relPath), path.Base(relPath))))
@@ -253,9 +253,9 @@ func normalizeName(name string) string {
 }
 
 // pathParameters returns the "path" parameters of the git generator: nested for Go templates, and flat otherwise.
-func (s argoSet) pathParameters(dir, file string) parameters {
+func (s argoApplicationSet) pathParameters(dir, file string) templateParameters {
 	segments := strings.Split(dir, "/")
-	p := parameters{
+	p := templateParameters{
 		"path":               dir,
 		"basename":           path.Base(dir),
 		"basenameNormalized": normalizeName(path.Base(dir)),
@@ -264,10 +264,10 @@ func (s argoSet) pathParameters(dir, file string) parameters {
 		"segments":           segments,
 	}
 	if s.GoTemplate {
-		return parameters{"path": p}
+		return templateParameters{"path": p}
 	}
 
-	flat := parameters{"path": dir}
+	flat := templateParameters{"path": dir}
 	for name, value := range p {
 		flat["path."+name] = value
 	}
@@ -289,7 +289,7 @@ var (
 
 // substituteParameters expands the templates in all strings of a JSON value. Templates that cannot be expanded are left
 // unchanged.
-func (s argoSet) substituteParameters(value []byte, p parameters) []byte {
+func (s argoApplicationSet) substituteParameters(value []byte, p templateParameters) []byte {
 	return jsonString.ReplaceAllFunc(value, func(written []byte) []byte {
 		text := document.DecodeLenient[string](written)
 		if !strings.Contains(text, "{{") {
@@ -313,7 +313,7 @@ func (s argoSet) substituteParameters(value []byte, p parameters) []byte {
 }
 
 // lookupParameter returns a parameter as a string. A dotted name such as "cluster.address" may refer to a nested value.
-func lookupParameter(p parameters, name string) (_ string, found bool) {
+func lookupParameter(p templateParameters, name string) (_ string, found bool) {
 	if value, ok := p[name]; ok {
 		return fmt.Sprint(value), true
 	}
@@ -332,7 +332,7 @@ func truncateText(text string) string { return text[:min(len(text), 1024)] }
 
 // executeTemplate expands a Go template, or returns it unchanged on failure. It provides only the functions commonly
 // used in paths and names, because Argo CD's full set could also read the environment.
-func executeTemplate(text string, p parameters) string {
+func executeTemplate(text string, p templateParameters) string {
 	t, err := template.New("").Funcs(template.FuncMap{
 		"normalize":  normalizeName,
 		"lower":      strings.ToLower,

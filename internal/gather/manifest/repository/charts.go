@@ -13,7 +13,7 @@ import (
 
 // chartRelease describes the Helm chart that a deployer installs.
 type chartRelease struct {
-	origin *location
+	origin *deployerFile
 	dir    string // the chart's directory, if the deployer itself points to a local chart
 	// configure sets the release's chart and values. It is called late, because they may come from objects that are
 	// deployed after the deployer.
@@ -40,7 +40,7 @@ func (d *deployment) renderCharts(depth int) {
 
 		dep.chart.configure(&rel, d)
 		if rel.Chart.Dir != "" {
-			rel.SetChartDir(dep.chart.origin.boundaryDir(), rel.Chart.Dir, d.displayName)
+			rel.SetChartDir(dep.chart.origin.allowedDir(), rel.Chart.Dir, d.displayName)
 			// Mark a local chart as deployed, so that it does not also become a root of its own.
 			if file := filepath.Join(rel.Chart.Dir, helm.ChartFile); file != d.entry.files[0] {
 				d.markDeployed(file, dep)
@@ -55,7 +55,7 @@ func (d *deployment) renderCharts(depth int) {
 
 	for i, dep := range waiting {
 		result := waits[i]()
-		root := d.ensureRoot(dep.cluster)
+		root := d.ensureRoot(dep.targetCluster)
 		for _, patches := range dep.chart.patches {
 			d.postRender(&result, dep, patches)
 		}
@@ -104,7 +104,7 @@ func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kus
 func (d *deployment) addValuesFile(rel *helm.Release, top, file string) bool {
 	found := rel.AddValuesFile(top, file, d.displayName(file))
 	isOnlyValues := found && !slices.ContainsFunc(d.documentsByFile[file], (*document.Document).IsObject)
-	d.deployed[file] = d.deployed[file] || isOnlyValues
+	d.deployedPaths[file] = d.deployedPaths[file] || isOnlyValues
 	return found
 }
 
@@ -125,9 +125,9 @@ func (d *deployment) addChart(file string) {
 				Release: normalizeName(cmp.Or(meta.Name, "chart")),
 			},
 			chart: &chartRelease{
-				origin: &location{d.scanner, file},
+				origin: &deployerFile{d.scanner, file},
 				configure: func(rel *helm.Release, _ *deployment) {
-					for _, values := range d.namedValuesFiles() {
+					for _, values := range d.userNamedValuesFiles() {
 						d.addValuesFile(rel, "", values)
 					}
 					rel.Chart.Dir = dir
@@ -138,15 +138,15 @@ func (d *deployment) addChart(file string) {
 	}
 }
 
-// namedValuesFiles returns the files named by the user that contain no objects, and are therefore taken to be Helm
+// userNamedValuesFiles returns the files named by the user that contain no objects, and are therefore taken to be Helm
 // values.
-func (s *scanner) namedValuesFiles() (files []string) {
+func (s *scanner) userNamedValuesFiles() (files []string) {
 	for _, p := range s.paths {
 		if len(p.dirs) != 1 {
 			continue
 		}
 		file := p.dirs[0].files[0]
-		if !s.namedFiles[file] || p.isKustomization {
+		if !s.userNamedFiles[file] || p.isKustomization {
 			continue
 		}
 		if !slices.ContainsFunc(s.documentsByFile[file], (*document.Document).IsObject) {
@@ -156,9 +156,9 @@ func (s *scanner) namedValuesFiles() (files []string) {
 	return files
 }
 
-// boundaryDir returns the directory that a chart's symlinks and values files must stay within.
-func (p *location) boundaryDir() string {
-	tops := append([]string{filepath.Dir(p.file)}, p.candidateRoots()...)
+// allowedDir returns the directory that a chart's symlinks and values files must stay within.
+func (p *deployerFile) allowedDir() string {
+	tops := append([]string{filepath.Dir(p.file)}, p.candidateRepoDirs()...)
 	return cmp.Or(document.GitRoot(p.file), tops[len(tops)-1])
 }
 
@@ -170,12 +170,12 @@ func (r *Root) renderCharts(s *scanner) []*Root {
 	}
 
 	// Render through a deployment whose local cluster is r itself, so that the objects are added to r.
-	d := newDeployment(s, entry{files: []string{r.pendingReleases[0].chart.origin.file}, pathIndex: r.pathIndex})
-	d.clusters[""] = r
+	d := newDeployment(s, entryPoint{files: []string{r.pendingReleases[0].chart.origin.file}, inputPathIndex: r.inputPathIndex})
+	d.rootsByCluster[""] = r
 	d.pendingReleases = r.pendingReleases
 	r.pendingReleases = nil
 	for _, doc := range r.Documents {
 		d.deployedObjects.add(doc)
 	}
-	return slices.DeleteFunc(d.finish(), func(root *Root) bool { return root == r })
+	return slices.DeleteFunc(d.renderPending(), func(root *Root) bool { return root == r })
 }

@@ -22,23 +22,23 @@ const maxDeployers = 10_000
 // an Argo CD Application.
 type deployer struct {
 	UnrenderedSource
-	doc     *document.Document
-	dir     string // the local directory that it deploys, if any
-	cluster string // target cluster; empty for the cluster that contains the deployer
+	doc           *document.Document
+	dir           string // the local directory that it deploys, if any
+	targetCluster string // target cluster; empty for the cluster that contains the deployer
 
 	// fileFilter selects files by relative path in a directory without a kustomization, as Argo CD does. If it is nil, a
 	// kustomization is generated, as Flux does.
-	fileFilter  func(path string, isFolder bool) bool
-	edit        func(*kustomize.Kustomization)
-	namespace   string // default for rendered objects without a namespace
-	postBuild   *postBuild
-	chart       *chartRelease // nil unless it deploys a chart
-	sourceField string        // distinguishes several charts of one Application
+	fileFilter        func(path string, isFolder bool) bool
+	editKustomization func(*kustomize.Kustomization)
+	defaultNamespace  string // default for rendered objects without a namespace
+	postBuild         *postBuild
+	chart             *chartRelease // nil unless it deploys a chart
+	sourceField       string        // distinguishes several charts of one Application
 }
 
 // parseDeployers returns the deployers that a document defines, and whether it is of a deployer kind. If origin is nil,
 // their paths are not resolved.
-func parseDeployers(d *document.Document, origin *location) (deployers []deployer, isDeployer bool) {
+func parseDeployers(d *document.Document, origin *deployerFile) (deployers []deployer, isDeployer bool) {
 	if !d.Mentions(".toolkit.fluxcd.io/") && !d.Mentions("argoproj.io/v") && !d.Mentions("helm.cattle.io/") {
 		return nil, false
 	}
@@ -65,15 +65,15 @@ func parseDeployers(d *document.Document, origin *location) (deployers []deploye
 	return deployers, true
 }
 
-// location is the file in which a deployer was found. The deployer's paths are resolved relative to it.
-type location struct {
+// deployerFile is the file in which a deployer was found. The deployer's paths are resolved relative to it.
+type deployerFile struct {
 	*scanner
 	file string
 }
 
-// candidateRoots returns the directories that a deployer's paths may be relative to, most likely first. The git root is
+// candidateRepoDirs returns the directories that a deployer's paths may be relative to, most likely first. The git root is
 // not the only candidate, because a controller may receive just a subtree as an OCI artifact.
-func (p *location) candidateRoots() (roots []string) {
+func (p *deployerFile) candidateRepoDirs() (roots []string) {
 	if p == nil {
 		return nil
 	}
@@ -86,7 +86,7 @@ func (p *location) candidateRoots() (roots []string) {
 	// Without git, stay within the working directory and the input paths.
 	isUserDir := func(dir string) bool {
 		return document.IsWithin(p.cwd, dir) ||
-			slices.ContainsFunc(p.paths, func(a inputPath) bool { return a.real != "" && document.IsWithin(a.real, dir) })
+			slices.ContainsFunc(p.paths, func(a inputPath) bool { return a.resolved != "" && document.IsWithin(a.resolved, dir) })
 	}
 
 	for dir := filepath.Dir(p.file); dir != gitRoot && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
@@ -100,9 +100,9 @@ func (p *location) candidateRoots() (roots []string) {
 // resolveDir returns the local directory that a deployer's path refers to, or "". The files do not say which repository
 // they belong to, so a source counts as local if the path exists here. The path "." exists everywhere, so isLocalSource
 // must confirm it.
-func (p *location) resolveDir(path string, isLocalSource func(top string) bool) string {
+func (p *deployerFile) resolveDir(path string, isLocalSource func(top string) bool) string {
 	path = filepath.Clean("./" + path)
-	for _, top := range p.candidateRoots() {
+	for _, top := range p.candidateRepoDirs() {
 		dir := realPath(filepath.Join(top, path))
 		boundary := cmp.Or(document.GitRoot(p.file), top)
 		isUsable := document.IsSafeToRead(boundary, dir) && document.IsDir(dir)
@@ -116,28 +116,28 @@ func (p *location) resolveDir(path string, isLocalSource func(top string) bool) 
 // deployment renders one entry and, recursively, everything that its deployers deploy.
 type deployment struct {
 	*scanner
-	entry           entry
-	clusters        map[string]*Root
+	entry           entryPoint
+	rootsByCluster  map[string]*Root
 	visited         map[string]bool
-	deferred        []func()   // work that must wait until all ConfigMaps are known
+	deferredSteps   []func()   // work that must wait until all ConfigMaps are known
 	pendingReleases []deployer // Helm releases that are not rendered yet
-	// rawObjects indexes objects before variable substitution, and deployedObjects after it.
-	rawObjects, deployedObjects objectIndex
+	// objectsBeforeSubstitution indexes objects before variable substitution, and deployedObjects after it.
+	objectsBeforeSubstitution, deployedObjects objectIndex
 }
 
-func newDeployment(s *scanner, e entry) *deployment {
+func newDeployment(s *scanner, e entryPoint) *deployment {
 	return &deployment{
-		scanner:         s,
-		entry:           e,
-		clusters:        map[string]*Root{},
-		visited:         map[string]bool{},
-		rawObjects:      objectIndex{},
-		deployedObjects: objectIndex{},
+		scanner:                   s,
+		entry:                     e,
+		rootsByCluster:            map[string]*Root{},
+		visited:                   map[string]bool{},
+		objectsBeforeSubstitution: objectIndex{},
+		deployedObjects:           objectIndex{},
 	}
 }
 
 // deployEntry renders an entry and returns one root for each cluster that it deploys to.
-func deployEntry(s *scanner, e entry) []*Root {
+func deployEntry(s *scanner, e entryPoint) []*Root {
 	d := newDeployment(s, e)
 	files := slices.Clone(e.files)
 	deploysItself := func(file string) bool {
@@ -157,26 +157,26 @@ func deployEntry(s *scanner, e entry) []*Root {
 			d.addDocuments(docs, file, deployer{})
 		case e.isChart:
 			d.addChart(file)
-		case !s.deployed[file]:
+		case !s.deployedPaths[file]:
 			d.addDocuments(s.loadDocuments(file), file, deployer{})
 		}
-		s.deployed[file] = true
+		s.deployedPaths[file] = true
 	}
-	return d.finish()
+	return d.renderPending()
 }
 
-// finish runs the deferred work, renders the pending charts and returns the non-empty roots. It loops because a chart
+// renderPending runs the deferred work, renders the pending charts and returns the non-empty roots. It loops because a chart
 // may contain more deployers.
-func (d *deployment) finish() (roots []*Root) {
-	for depth := 1; len(d.deferred)+len(d.pendingReleases) > 0; depth++ {
-		for ; len(d.deferred) > 0; d.deferred = d.deferred[1:] {
-			d.deferred[0]()
+func (d *deployment) renderPending() (roots []*Root) {
+	for depth := 1; len(d.deferredSteps)+len(d.pendingReleases) > 0; depth++ {
+		for ; len(d.deferredSteps) > 0; d.deferredSteps = d.deferredSteps[1:] {
+			d.deferredSteps[0]()
 		}
 		d.renderCharts(depth)
 	}
 
-	for _, cluster := range slices.Sorted(maps.Keys(d.clusters)) {
-		if root := d.clusters[cluster]; len(root.Documents)+len(root.Problems) > 0 {
+	for _, cluster := range slices.Sorted(maps.Keys(d.rootsByCluster)) {
+		if root := d.rootsByCluster[cluster]; len(root.Documents)+len(root.Problems) > 0 {
 			roots = append(roots, root)
 		}
 	}
@@ -185,35 +185,35 @@ func (d *deployment) finish() (roots []*Root) {
 
 // ensureRoot returns the root for a target cluster, and creates it on first use.
 func (d *deployment) ensureRoot(cluster string) *Root {
-	if d.clusters[cluster] == nil {
+	if d.rootsByCluster[cluster] == nil {
 		first := d.entry.files[0]
 		name := d.displayName(filepath.Dir(first))
 		if !d.entry.isKustomization && !d.entry.isChart {
 			name = d.displayName(first)
 		}
 		if len(d.entry.files) > 1 {
-			name += andOthers
+			name += andOthersSuffix
 		}
 		if cluster != "" {
 			name += " for " + redact.URL(cluster)
 		}
-		d.clusters[cluster] = &Root{Name: name, entryFile: first, cluster: cluster, pathIndex: d.entry.pathIndex}
+		d.rootsByCluster[cluster] = &Root{Name: name, entryFile: first, targetCluster: cluster, inputPathIndex: d.entry.inputPathIndex}
 	}
-	return d.clusters[cluster]
+	return d.rootsByCluster[cluster]
 }
 
 // addDocuments adds the documents that parent deploys from file, and follows the deployers among them. parent is the
 // zero value for the entry's own documents.
 func (d *deployment) addDocuments(documents []*document.Document, file string, parent deployer) {
-	root := d.ensureRoot(parent.cluster)
+	root := d.ensureRoot(parent.targetCluster)
 	for _, doc := range documents {
-		d.rawObjects.add(doc)
+		d.objectsBeforeSubstitution.add(doc)
 	}
 
 	follow := func(doc *document.Document) (isDeployer bool) {
-		deployers, isDeployer := parseDeployers(doc, &location{d.scanner, file})
+		deployers, isDeployer := parseDeployers(doc, &deployerFile{d.scanner, file})
 		for _, next := range deployers {
-			next.cluster = cmp.Or(next.cluster, parent.cluster)
+			next.targetCluster = cmp.Or(next.targetCluster, parent.targetCluster)
 			d.followDeployer(next)
 		}
 		return isDeployer
@@ -223,24 +223,24 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 		// Follow Kustomizations and Applications at once: they may bring the ConfigMaps that other objects take variables
 		// from.
 		if _, isDeployer := parseDeployers(doc, nil); isDeployer && !strings.HasPrefix(doc.Header().Kind, "Helm") {
-			doc, _ = parent.postBuild.substituteVariables(doc, d.rawObjects)
+			doc, _ = parent.postBuild.substituteVariables(doc, d.objectsBeforeSubstitution)
 			follow(doc)
 			continue
 		}
 
 		// All other objects wait until those ConfigMaps are known.
-		d.deferred = append(d.deferred, func() {
+		d.deferredSteps = append(d.deferredSteps, func() {
 			// Skip the entry's own documents if one of its deployers has already deployed them.
 			if parent.doc == nil && d.deployedBy[file] == d.entry.files[0] {
 				return
 			}
 
-			doc, problems := parent.postBuild.substituteVariables(doc, d.rawObjects)
+			doc, problems := parent.postBuild.substituteVariables(doc, d.objectsBeforeSubstitution)
 			root.Problems = append(root.Problems, problems...)
 			switch {
 			case follow(doc): // a Helm release, which follow has queued or recorded
 			case parent.fileFilter != nil && d.argoExcludes(doc): // only Argo CD deployers have a fileFilter
-				root.recordExcluded(doc)
+				root.recordExcludedByArgo(doc)
 			default:
 				d.deployedObjects.add(doc)
 				root.Documents = append(root.Documents, doc)
@@ -252,7 +252,7 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 // followDeployer renders the objects of a deployer, queues its chart, or records it as unrendered. Each deployer is
 // followed only once.
 func (d *deployment) followDeployer(next deployer) {
-	key := strings.Join([]string{next.doc.Header().Metadata.Name, next.Release, next.Namespace, next.cluster,
+	key := strings.Join([]string{next.doc.Header().Metadata.Name, next.Release, next.Namespace, next.targetCluster,
 		next.dir, next.sourceField}, "\x00")
 	if d.visited[key] || len(d.visited) > maxDeployers {
 		return
@@ -269,11 +269,11 @@ func (d *deployment) followDeployer(next deployer) {
 	case next.chart != nil && d.helm != nil:
 		d.pendingReleases = append(d.pendingReleases, next)
 	case next.dir == "": // a remote source, or a chart without --helm
-		d.ensureRoot(next.cluster).recordUnrendered(next)
+		d.ensureRoot(next.targetCluster).recordUnrendered(next)
 	default:
 		// Argo CD (the only deployer with a fileFilter) also deploys Jsonnet files, which minato cannot render.
 		if next.fileFilter != nil && hasJsonnet(next.dir) {
-			d.ensureRoot(next.cluster).recordUnrendered(next)
+			d.ensureRoot(next.targetCluster).recordUnrendered(next)
 		}
 		docs := d.renderDir(next)
 		d.addDocuments(docs, filepath.Join(next.dir, "kustomization.yaml"), next)
@@ -282,11 +282,11 @@ func (d *deployment) followDeployer(next deployer) {
 
 // renderDir returns the objects in a deployer's directory, rendered with kustomize if necessary.
 func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
-	root := d.ensureRoot(dep.cluster)
-	target := kustomize.Target{Dir: dep.dir, Edit: dep.edit, DisplayName: d.displayName, Helm: d.helm}
+	root := d.ensureRoot(dep.targetCluster)
+	target := kustomize.Target{Dir: dep.dir, Edit: dep.editKustomization, DisplayName: d.displayName, Helm: d.helm}
 	if d.helm != nil {
-		origin := &location{d.scanner, filepath.Join(dep.dir, helm.ChartFile)}
-		target.RootDir = origin.boundaryDir()
+		origin := &deployerFile{d.scanner, filepath.Join(dep.dir, helm.ChartFile)}
+		target.RootDir = origin.allowedDir()
 	}
 
 	// Without a kustomization, Flux generates one from the manifests, and Argo CD applies them directly.
@@ -314,7 +314,7 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	root.Problems = append(root.Problems, result.Problems...)
 	for _, src := range result.Unrendered {
 		if src.Release != "" {
-			src.Namespace = cmp.Or(src.Namespace, dep.namespace)
+			src.Namespace = cmp.Or(src.Namespace, dep.defaultNamespace)
 		}
 		root.Unrendered = append(root.Unrendered, UnrenderedSource{
 			Name:      src.Source,
@@ -324,7 +324,7 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	}
 
 	for _, doc := range result.Documents {
-		docs = append(docs, doc.WithNamespace(dep.namespace))
+		docs = append(docs, doc.WithNamespace(dep.defaultNamespace))
 	}
 	return docs
 }
@@ -344,7 +344,7 @@ func (d *deployment) readArgoManifests(root *Root, files []string, dep deployer)
 		}
 
 		for _, doc := range d.loadDocuments(file) {
-			docs = append(docs, doc.WithNamespace(dep.namespace))
+			docs = append(docs, doc.WithNamespace(dep.defaultNamespace))
 		}
 	}
 	return docs
@@ -362,8 +362,8 @@ func hasKustomization(dir string) bool {
 
 // markDeployed records that a file is part of a root.
 func (d *deployment) markDeployed(file string, dep deployer) {
-	d.deployed[file] = true
-	d.deployed[filepath.Dir(file)] = true
+	d.deployedPaths[file] = true
+	d.deployedPaths[filepath.Dir(file)] = true
 	if dep.doc != nil {
 		d.deployedBy[file] = d.entry.files[0]
 	}
@@ -379,7 +379,7 @@ func (d *deployment) markTreeDeployed(dir string, dep deployer) {
 	}
 
 	d.visited[file] = true
-	for _, used := range d.outlines[file].Dependencies {
+	for _, used := range d.kustomizationOutlines[file].Dependencies {
 		d.markTreeDeployed(used, dep)
 	}
 }

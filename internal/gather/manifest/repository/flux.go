@@ -12,7 +12,7 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-type withSpec[T any] struct {
+type objectWithSpec[T any] struct {
 	Spec T `json:"spec"`
 }
 
@@ -63,7 +63,7 @@ func (s fluxSpec) kustomizePatches() (patches []kustomize.Patch) {
 }
 
 // fluxKustomizationDeployer returns the deployer for a Flux Kustomization.
-func fluxKustomizationDeployer(d *document.Document, origin *location) deployer {
+func fluxKustomizationDeployer(d *document.Document, origin *deployerFile) deployer {
 	spec := decodeSpec[fluxSpec](d)
 	if spec.SourceRef.Kind == "ExternalArtifact" {
 		spec.Path = origin.resolveArtifactPath(spec.SourceRef.Name, spec.Path)
@@ -77,10 +77,10 @@ func fluxKustomizationDeployer(d *document.Document, origin *location) deployer 
 
 	return deployer{
 		dir:              dir,
-		cluster:          spec.targetCluster(),
+		targetCluster:    spec.targetCluster(),
 		postBuild:        spec.PostBuild,
 		UnrenderedSource: UnrenderedSource{Namespace: spec.TargetNamespace, Release: d.Header().Metadata.Name},
-		edit: func(k *kustomize.Kustomization) {
+		editKustomization: func(k *kustomize.Kustomization) {
 			k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
 			k.NamePrefix = cmp.Or(spec.NamePrefix, k.NamePrefix)
 			k.NameSuffix = cmp.Or(spec.NameSuffix, k.NameSuffix)
@@ -110,7 +110,7 @@ type artifactGenerator struct {
 
 // resolveArtifactPath maps a path within an ExternalArtifact back to the repository path that it is copied from. It
 // looks for the ArtifactGenerator in the deployer's directory, and returns artifactPath unchanged if there is none.
-func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
+func (p *deployerFile) resolveArtifactPath(artifact, artifactPath string) string {
 	if p == nil {
 		return artifactPath
 	}
@@ -124,7 +124,7 @@ func (p *location) resolveArtifactPath(artifact, artifactPath string) string {
 
 		for _, d := range p.loadDocuments(file) {
 			value, _ := d.JSON()
-			for _, a := range document.DecodeLenient[withSpec[artifactGenerator]](value).Spec.Artifacts {
+			for _, a := range document.DecodeLenient[objectWithSpec[artifactGenerator]](value).Spec.Artifacts {
 				// A rule copies "@alias/dir/**" to "@artifact/dir". Find the rule whose target contains artifactPath.
 				for _, c := range a.Copy {
 					_, from, _ := strings.Cut(c.From, "/") // strip the source alias

@@ -26,8 +26,8 @@ type fluxChart struct {
 }
 
 type fluxRelease struct {
-	Chart      withSpec[fluxChart] `json:"chart"`
-	ChartRef   objectRef           `json:"chartRef"`
+	Chart      objectWithSpec[fluxChart] `json:"chart"`
+	ChartRef   objectRef                 `json:"chartRef"`
 	ValuesFrom []struct {
 		objectRef
 		ValuesKey  string `json:"valuesKey"`
@@ -50,7 +50,7 @@ func decodeSpec[T fluxSpec | fluxRelease | fluxChart | fluxSource | k3sChart](d 
 }
 
 // helmReleaseDeployer returns the deployer for a Flux HelmRelease or a k3s HelmChart.
-func helmReleaseDeployer(d *document.Document, origin *location) deployer {
+func helmReleaseDeployer(d *document.Document, origin *deployerFile) deployer {
 	value, _ := d.JSON()
 	common := decodeSpec[fluxSpec](d)
 	spec := decodeSpec[fluxRelease](d)
@@ -74,8 +74,8 @@ func helmReleaseDeployer(d *document.Document, origin *location) deployer {
 	}
 
 	return deployer{
-		cluster: common.targetCluster(),
-		chart:   chart,
+		targetCluster: common.targetCluster(),
+		chart:         chart,
 		UnrenderedSource: UnrenderedSource{
 			Namespace: cmp.Or(common.TargetNamespace, d.Namespace()),
 			Release:   cmp.Or(common.ReleaseName, d.Header().Metadata.Name),
@@ -93,7 +93,7 @@ func shortenReleaseName(name string) string {
 }
 
 // findChart sets rel.Chart by following the HelmRelease's source reference.
-func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *location) error {
+func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *deployerFile) error {
 	chart := s.Chart.Spec
 	ref := cmp.Or(s.ChartRef, chart.SourceRef)
 	source := d.findFluxSource(ref, rel.Source.Namespace())
@@ -119,8 +119,8 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 
 		rel.Chart.Dir = dir
 		for _, file := range chart.ValuesFiles {
-			localFile := filepath.Join(origin.resolveDir(path.Dir(file), alwaysLocal), path.Base(file))
-			if !d.addValuesFile(rel, origin.boundaryDir(), localFile) {
+			localFile := filepath.Join(origin.resolveDir(path.Dir(file), assumeLocalSource), path.Base(file))
+			if !d.addValuesFile(rel, origin.allowedDir(), localFile) {
 				rel.AddMissingValuesFile(file)
 			}
 		}
@@ -139,8 +139,8 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *locatio
 	return nil
 }
 
-// alwaysLocal is an isLocalSource argument for resolveDir that accepts every candidate.
-func alwaysLocal(string) bool { return true }
+// assumeLocalSource is an isLocalSource argument for resolveDir that accepts every candidate.
+func assumeLocalSource(string) bool { return true }
 
 // findFluxSource returns the Flux source object that ref points to, or nil. If the deployment lacks it, all files are
 // searched, because the root that deploys the sources may not be part of the input.

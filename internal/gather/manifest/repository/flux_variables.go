@@ -107,7 +107,7 @@ func (v *postBuild) substituteVariables(
 		// parts[1] is the name (nil for $$), parts[2] the whole default clause such as ":=abc", and parts[3] its value.
 		parts := variableReference.FindSubmatch(written)
 		value, defined := values[string(parts[1])]
-		if intended := findTransposed(string(parts[1]), values); !defined && intended != "" {
+		if intended := findSwappedLetterMatch(string(parts[1]), values); !defined && intended != "" {
 			undefined[string(written)] = fmt.Sprintf("the files define no variable %s; did you mean %s?", parts[1], intended)
 		}
 
@@ -139,10 +139,10 @@ func (v *postBuild) substituteVariables(
 	return d.WithContent(value), problems
 }
 
-// findTransposed returns a defined variable that equals name with two adjacent letters swapped, or "". A default value
+// findSwappedLetterMatch returns a defined variable that equals name with two adjacent letters swapped, or "". A default value
 // or an unknown source would otherwise hide such a typo. Other small differences are ignored, because they are common
 // between real variables such as NAS_IP and DNS_IP.
-func findTransposed(name string, values map[string]*string) string {
+func findSwappedLetterMatch(name string, values map[string]*string) string {
 	for i := 1; i < len(name); i++ {
 		swapped := name[:i-1] + name[i:i+1] + name[i-1:i] + name[i+1:]
 		// The comparison with '9' rules out digits, which sort before letters.

@@ -10,20 +10,20 @@ import (
 	"minato/internal/gather/manifest/kustomize"
 )
 
-// andOthers is appended to the name of a root that consists of several directories or files.
-const andOthers = " and others"
+// andOthersSuffix is appended to the name of a root that consists of several directories or files.
+const andOthersSuffix = " and others"
 
 // addPlainManifests groups the files of an input path that belong to no root. Directories that define the same object
 // differently are alternatives, and go into separate groups.
 func (r *Repository) addPlainManifests(s *scanner, index int) {
 	var groups []*Root
 	for _, dir := range s.paths[index].dirs {
-		candidate := &Root{Name: s.displayName(dir.path), pathIndex: index}
+		candidate := &Root{Name: s.displayName(dir.path), inputPathIndex: index}
 		for _, file := range dir.files {
-			if !s.deployed[file] {
-				var origin *location
+			if !s.deployedPaths[file] {
+				var origin *deployerFile
 				if s.helm != nil {
-					origin = &location{s, file}
+					origin = &deployerFile{s, file}
 				}
 				candidate.addDocuments(origin, r.standaloneDocuments(s, file))
 			}
@@ -36,7 +36,7 @@ func (r *Repository) addPlainManifests(s *scanner, index int) {
 		i := slices.IndexFunc(groups, func(g *Root) bool { return !g.ConflictsWith(candidate) })
 		if i >= 0 {
 			groups[i].merge(candidate)
-			groups[i].Name = strings.TrimSuffix(groups[i].Name, andOthers) + andOthers
+			groups[i].Name = strings.TrimSuffix(groups[i].Name, andOthersSuffix) + andOthersSuffix
 		} else {
 			groups = append(groups, candidate)
 		}
@@ -48,8 +48,8 @@ func (r *Repository) addPlainManifests(s *scanner, index int) {
 	}
 
 	// If the input path has just one group and no other root, its manifests are added to every cluster.
-	if len(groups) == 1 && !slices.ContainsFunc(r.roots, func(root *Root) bool { return root.pathIndex == index }) {
-		r.plain.merge(groups[0])
+	if len(groups) == 1 && !slices.ContainsFunc(r.roots, func(root *Root) bool { return root.inputPathIndex == index }) {
+		r.plainManifests.merge(groups[0])
 	} else {
 		r.roots = append(r.roots, groups...)
 	}
@@ -67,19 +67,19 @@ func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Do
 		})
 	}
 
-	_, isKustomization := s.outlines[file]
+	_, isKustomization := s.kustomizationOutlines[file]
 	switch {
 	case isKustomization:
 		warn("no kustomization uses this component")
-	case s.namedFiles[file]:
+	case s.userNamedFiles[file]:
 		return documents
-	case !slices.ContainsFunc(documents, isMeantAsObject):
+	case !slices.ContainsFunc(documents, looksLikeObject):
 		r.SkippedFiles = append(r.SkippedFiles, s.displayName(file))
-	case s.isFixture(file):
+	case s.isTestData(file):
 		warn("it looks like the input of a test; name its folder to check it")
-	case s.listedFiles[file]:
+	case s.listedInKustomization[file]:
 		warn("only a kustomization that was not rendered lists it")
-	case len(s.outlines) > 0 && patchPathPattern.MatchString(filepath.ToSlash(file)):
+	case len(s.kustomizationOutlines) > 0 && patchPathPattern.MatchString(filepath.ToSlash(file)):
 		warn("it looks like a patch, but no kustomization lists it")
 	case s.belongsToKustomization(file):
 		warn("the kustomization in its folder or above does not list it")
@@ -92,21 +92,21 @@ func (r *Repository) standaloneDocuments(s *scanner, file string) []*document.Do
 // patchPathPattern matches a file that has the word "patch" in its own name or in its directory's name.
 var patchPathPattern = regexp.MustCompile(`(?i)(\b|_)patch(es)?([-_.][^/]*)?(/[^/]*)?$`)
 
-// isFixture reports whether a file is in a test data directory. Only directories below the input path count.
-func (s *scanner) isFixture(file string) bool {
+// isTestData reports whether a file is in a test data directory. Only directories below the input path count.
+func (s *scanner) isTestData(file string) bool {
 	isArgument := func(dir string) bool {
-		return slices.ContainsFunc(s.paths, func(a inputPath) bool { return a.real == dir })
+		return slices.ContainsFunc(s.paths, func(a inputPath) bool { return a.resolved == dir })
 	}
 	for dir := filepath.Dir(file); !isArgument(dir) && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if isFixtureDir(dir) {
+		if isTestDataDir(dir) {
 			return true
 		}
 	}
 	return false
 }
 
-// isFixtureDir reports whether dir is named like a test data directory, or contains a Chainsaw, Kyverno or KUTTL test.
-func isFixtureDir(dir string) bool {
+// isTestDataDir reports whether dir is named like a test data directory, or contains a Chainsaw, Kyverno or KUTTL test.
+func isTestDataDir(dir string) bool {
 	name := strings.Trim(filepath.Base(dir), "_")
 	if name == "testdata" || strings.HasSuffix(name, "fixtures") {
 		return true
@@ -116,15 +116,15 @@ func isFixtureDir(dir string) bool {
 	})
 }
 
-// isMeantAsObject reports whether d looks like a Kubernetes object, even if its apiVersion or kind key is misspelled.
-func isMeantAsObject(d *document.Document) bool { return d.IsObject() || d.Mentions("metadata") }
+// looksLikeObject reports whether d looks like a Kubernetes object, even if its apiVersion or kind key is misspelled.
+func looksLikeObject(d *document.Document) bool { return d.IsObject() || d.Mentions("metadata") }
 
 // belongsToKustomization reports whether an unlisted file is probably a patch or a disabled resource of the nearest
 // kustomization.
 func (s *scanner) belongsToKustomization(file string) bool {
 	for dir := filepath.Dir(file); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if outline, found := s.outlines[kustomize.FindFile(dir)]; found {
-			return dir == filepath.Dir(file) || s.deployed[filepath.Dir(file)] || outline.IsComponent
+		if outline, found := s.kustomizationOutlines[kustomize.FindFile(dir)]; found {
+			return dir == filepath.Dir(file) || s.deployedPaths[filepath.Dir(file)] || outline.IsComponent
 		}
 	}
 	return false

@@ -48,8 +48,8 @@ type Repository struct {
 	// SkippedFiles lists the files that were found in a directory but contain no manifest.
 	SkippedFiles []string
 
-	roots []*Root
-	plain *Root // manifests from input paths without a root; they are added to every cluster
+	roots          []*Root
+	plainManifests *Root // manifests from input paths without a root; they are added to every cluster
 }
 
 // Read scans the input and renders its roots. It returns an error only if an input path is unreadable; errors within
@@ -60,10 +60,10 @@ func Read(in Input) (*Repository, error) {
 		return nil, err
 	}
 
-	r := &Repository{plain: &Root{}}
+	r := &Repository{plainManifests: &Root{}}
 	for _, e := range s.findEntries() {
 		// Skip an entry that an earlier one has deployed, unless the user named that kustomization explicitly.
-		if !s.deployed[e.files[0]] || (e.isKustomization && s.paths[e.pathIndex].isKustomization) {
+		if !s.deployedPaths[e.files[0]] || (e.isKustomization && s.paths[e.inputPathIndex].isKustomization) {
 			r.roots = append(r.roots, deployEntry(s, e)...)
 		}
 	}
@@ -117,7 +117,7 @@ func (r *Repository) SeparateClusters() (clusters []*Root) {
 func (r *Repository) hasSeparateRoots() bool {
 	for i, root := range r.roots {
 		for _, earlier := range r.roots[:i] {
-			if earlier.pathIndex == root.pathIndex || earlier.ConflictsWith(root) {
+			if earlier.inputPathIndex == root.inputPathIndex || earlier.ConflictsWith(root) {
 				return true
 			}
 		}
@@ -153,14 +153,14 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 
 // newCluster merges the given roots and the plain manifests into one Root.
 func (r *Repository) newCluster(roots ...*Root) *Root {
-	cluster := &Root{members: roots}
+	cluster := &Root{mergedRoots: roots}
 	var names []string
 	for _, root := range roots {
 		cluster.merge(root)
 		names = append(names, root.Name)
 	}
 
-	cluster.merge(r.plain)
+	cluster.merge(r.plainManifests)
 	cluster.Name = strings.Join(plural.Truncate(names, 3), " + ")
 	return cluster
 }

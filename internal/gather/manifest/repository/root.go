@@ -23,15 +23,15 @@ type Root struct {
 	Problems          []document.Diagnostic
 
 	entryFile       string     // the file that the root starts from
-	pathIndex       int        // index of the input path that contains it
-	cluster         string     // name of the target cluster; empty for the local cluster
-	members         []*Root    // the roots that were merged into this one
+	inputPathIndex  int        // index of the input path that contains it
+	targetCluster   string     // name of the target cluster; empty for the local cluster
+	mergedRoots     []*Root    // the roots that were merged into this one
 	pendingReleases []deployer // Helm releases among plain manifests that are not rendered yet
 
-	// claims maps the IDs and source files of the root's Services, workloads and routes to their content. Two roots
+	// contentByConflictKey maps the IDs and source files of the root's Services, workloads and routes to their content. Two roots
 	// conflict if they have different content for the same key.
-	claims       map[string][]byte
-	claimedCount int // number of Documents already indexed in claims
+	contentByConflictKey map[string][]byte
+	indexedDocumentCount int // number of Documents already indexed in claims
 }
 
 // UnrenderedSource is a source of objects that minato did not render, such as a HelmRelease.
@@ -45,7 +45,7 @@ type UnrenderedSource struct {
 
 // addDocuments adds plain manifests to the root. Helm releases among them are queued for rendering, and all other
 // deployers are recorded as unrendered. origin is nil if Helm is disabled.
-func (r *Root) addDocuments(origin *location, documents []*document.Document) {
+func (r *Root) addDocuments(origin *deployerFile, documents []*document.Document) {
 	for _, d := range documents {
 		deployers, isDeployer := parseDeployers(d, origin)
 		if !isDeployer {
@@ -62,8 +62,8 @@ func (r *Root) addDocuments(origin *location, documents []*document.Document) {
 	}
 }
 
-// recordExcluded records an object that Argo CD does not deploy by default, and warns about it.
-func (r *Root) recordExcluded(d *document.Document) {
+// recordExcludedByArgo records an object that Argo CD does not deploy by default, and warns about it.
+func (r *Root) recordExcludedByArgo(d *document.Document) {
 	r.ExcludedEndpoints = append(r.ExcludedEndpoints, d)
 	r.Problems = append(r.Problems, d.NewWarning(model.NotDeployed, "kind",
 		"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
@@ -95,9 +95,9 @@ func (r *Root) merge(other *Root) {
 // the same base.
 func (r *Root) ConflictsWith(other *Root) bool {
 	// All clusters contain the same plain manifests, so compare only their member roots.
-	if r.members != nil && other.members != nil {
-		return slices.ContainsFunc(r.members, func(member *Root) bool {
-			return slices.ContainsFunc(other.members, member.ConflictsWith)
+	if r.mergedRoots != nil && other.mergedRoots != nil {
+		return slices.ContainsFunc(r.mergedRoots, func(member *Root) bool {
+			return slices.ContainsFunc(other.mergedRoots, member.ConflictsWith)
 		})
 	}
 
@@ -109,8 +109,8 @@ func (r *Root) ConflictsWith(other *Root) bool {
 		}
 	}
 
-	claims := r.updateClaims()
-	for key, otherContent := range other.updateClaims() {
+	claims := r.updateConflictIndex()
+	for key, otherContent := range other.updateConflictIndex() {
 		if content, ok := claims[key]; ok && !bytes.Equal(content, otherContent) {
 			return true
 		}
@@ -118,27 +118,27 @@ func (r *Root) ConflictsWith(other *Root) bool {
 	return false
 }
 
-// claimedKinds lists the kinds, in addition to routes, that decide whether two roots conflict.
-var claimedKinds = []string{"Service", "Ingress", "Gateway", "Deployment", "StatefulSet", "DaemonSet"}
+// conflictKinds lists the kinds, in addition to routes, that decide whether two roots conflict.
+var conflictKinds = []string{"Service", "Ingress", "Gateway", "Deployment", "StatefulSet", "DaemonSet"}
 
-// updateClaims indexes the documents added since the last call, and returns all claims.
-func (r *Root) updateClaims() map[string][]byte {
-	if r.claims == nil {
-		r.claims = map[string][]byte{}
+// updateConflictIndex indexes the documents added since the last call, and returns all claims.
+func (r *Root) updateConflictIndex() map[string][]byte {
+	if r.contentByConflictKey == nil {
+		r.contentByConflictKey = map[string][]byte{}
 	}
 
-	for ; r.claimedCount < len(r.Documents); r.claimedCount++ {
-		d := r.Documents[r.claimedCount]
+	for ; r.indexedDocumentCount < len(r.Documents); r.indexedDocumentCount++ {
+		d := r.Documents[r.indexedDocumentCount]
 		h := d.Header()
-		if strings.HasSuffix(h.Kind, "Route") || slices.Contains(claimedKinds, h.Kind) {
+		if strings.HasSuffix(h.Kind, "Route") || slices.Contains(conflictKinds, h.Kind) {
 			value, _ := d.JSON()
-			r.claims[objectID(d)] = value
+			r.contentByConflictKey[objectID(d)] = value
 			// Also claim the source file for the run that rendered it. Two overlays of one base then conflict, even if they
 			// put it into different namespaces.
 			if file, run := d.Origin(); run != "" {
-				r.claims[h.Kind+" in "+file] = []byte(run)
+				r.contentByConflictKey[h.Kind+" in "+file] = []byte(run)
 			}
 		}
 	}
-	return r.claims
+	return r.contentByConflictKey
 }

@@ -21,13 +21,13 @@ import (
 
 // scanner finds and caches the files of an Input. Its paths are absolute, with symlinks to directories resolved.
 type scanner struct {
-	cwd         string
-	paths       []inputPath
-	namedFiles  map[string]bool              // files that the user named explicitly
-	outlines    map[string]kustomize.Outline // by kustomization file
-	listedFiles map[string]bool              // paths that a kustomization refers to
-	charts      []entry
-	problems    []document.Diagnostic
+	cwd                   string
+	paths                 []inputPath
+	userNamedFiles        map[string]bool              // files that the user named explicitly
+	kustomizationOutlines map[string]kustomize.Outline // by kustomization file
+	listedInKustomization map[string]bool              // paths that a kustomization refers to
+	charts                []entryPoint
+	problems              []document.Diagnostic
 
 	helm           *helm.Renderer // may be nil
 	namespace      string         // default namespace for Helm releases
@@ -35,16 +35,16 @@ type scanner struct {
 	argoExclusions func() []string
 
 	documentsByFile map[string][]*document.Document
-	deployed        map[string]bool   // files that belong to a root, and their directories
+	deployedPaths   map[string]bool   // files that belong to a root, and their directories
 	deployedBy      map[string]string // maps a file to the entry file of the last root that deployed it
 }
 
 // inputPath is one file, directory or stream of the Input.
 type inputPath struct {
 	// as given by the user, and absolute with symlinks resolved
-	typed, real     string
-	dirs            []directory
-	isKustomization bool // the user named a kustomization file, so it is a root even if another one includes it
+	asTyped, resolved string
+	dirs              []directory
+	isKustomization   bool // the user named a kustomization file, so it is a root even if another one includes it
 }
 
 // directory lists the manifest files directly within one directory.
@@ -55,15 +55,15 @@ type directory struct {
 
 func newScanner(in Input) (*scanner, error) {
 	s := &scanner{
-		namedFiles:      map[string]bool{},
-		outlines:        map[string]kustomize.Outline{},
-		deployed:        map[string]bool{},
-		documentsByFile: map[string][]*document.Document{},
-		deployedBy:      map[string]string{},
-		listedFiles:     map[string]bool{},
-		cwd:             realPath("."),
-		helm:            in.Helm,
-		namespace:       cmp.Or(in.Namespace, "default"),
+		userNamedFiles:        map[string]bool{},
+		kustomizationOutlines: map[string]kustomize.Outline{},
+		deployedPaths:         map[string]bool{},
+		documentsByFile:       map[string][]*document.Document{},
+		deployedBy:            map[string]string{},
+		listedInKustomization: map[string]bool{},
+		cwd:                   realPath("."),
+		helm:                  in.Helm,
+		namespace:             cmp.Or(in.Namespace, "default"),
 	}
 	s.argoExclusions = sync.OnceValue(s.readArgoExclusions)
 
@@ -105,7 +105,7 @@ func (s *scanner) addPath(typed string, in Input) error {
 	case document.IsInGitDir(realPath(typed)):
 		return fmt.Errorf("%s leads into .git, which has no manifests", typed)
 	case document.IsDir(typed):
-		s.paths = append(s.paths, inputPath{typed: filepath.Clean(typed), real: realPath(typed)})
+		s.paths = append(s.paths, inputPath{asTyped: filepath.Clean(typed), resolved: realPath(typed)})
 		return s.walkDir(&s.paths[len(s.paths)-1], in.NonRecursive)
 	case !document.IsFile(typed): // such as the pipe of a shell's <(command)
 		f, err := os.Open(typed)
@@ -117,12 +117,12 @@ func (s *scanner) addPath(typed string, in Input) error {
 	}
 
 	// What remains is a regular file. It is stored as a directory with just that file.
-	p := inputPath{typed: filepath.Dir(typed), real: realPath(filepath.Dir(typed))}
-	file := filepath.Join(p.real, filepath.Base(typed))
-	p.dirs = []directory{{path: p.real, files: []string{file}}}
+	p := inputPath{asTyped: filepath.Dir(typed), resolved: realPath(filepath.Dir(typed))}
+	file := filepath.Join(p.resolved, filepath.Base(typed))
+	p.dirs = []directory{{path: p.resolved, files: []string{file}}}
 	p.isKustomization = s.recordKustomization(file)
 	s.paths = append(s.paths, p)
-	s.namedFiles[file] = true
+	s.userNamedFiles[file] = true
 
 	text, err := document.ReadFile(typed, file)
 	return s.storeFile(file, typed, text, err)
@@ -132,8 +132,8 @@ func (s *scanner) addPath(typed string, in Input) error {
 // scanner that is not absolute.
 func (s *scanner) addStream(name string, r io.Reader) error {
 	file := "stream " + name
-	s.paths = append(s.paths, inputPath{typed: name, dirs: []directory{{path: name, files: []string{file}}}})
-	s.namedFiles[file] = true
+	s.paths = append(s.paths, inputPath{asTyped: name, dirs: []directory{{path: name, files: []string{file}}}})
+	s.userNamedFiles[file] = true
 
 	text, err := document.Read(name, r)
 	return s.storeFile(file, name, text, err)
@@ -146,7 +146,7 @@ func (s *scanner) storeFile(file, name string, text []byte, err error) error {
 	if bytes.HasPrefix(text, []byte("\x00GITCRYPT")) {
 		s.problems = append(s.problems, document.Diagnostic{
 			Position: document.Position{File: name},
-			Warning:  !s.namedFiles[file],
+			Warning:  !s.userNamedFiles[file],
 			Reason:   "git-crypt has encrypted it",
 		})
 		return nil
@@ -176,15 +176,15 @@ func realPath(typed string) string {
 // or follow symlinks to directories.
 func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 	indexByDir := map[string]int{}
-	return filepath.WalkDir(p.real, func(file string, e fs.DirEntry, err error) error {
+	return filepath.WalkDir(p.resolved, func(file string, e fs.DirEntry, err error) error {
 		name, parent := filepath.Base(file), filepath.Dir(file)
 		switch {
 		case err != nil:
 			return fmt.Errorf("read manifests: %w", err)
-		case e.IsDir() && file != p.real && (nonRecursive || isIgnoredDir(parent, name)):
+		case e.IsDir() && file != p.resolved && (nonRecursive || isIgnoredDir(parent, name)):
 			return fs.SkipDir
 		case name == helm.ChartFile:
-			s.charts = append(s.charts, entry{files: []string{file}, isChart: true, pathIndex: len(s.paths) - 1})
+			s.charts = append(s.charts, entryPoint{files: []string{file}, isChart: true, inputPathIndex: len(s.paths) - 1})
 		case e.IsDir() || name[0] == '.' || (!HasManifestName(name) && !kustomize.IsKustomizationFile(name)):
 			// Not a manifest.
 		case (strings.HasPrefix(name, "values") && helm.IsChart(parent)) || !document.IsFile(file):
@@ -224,9 +224,9 @@ func (s *scanner) recordKustomization(file string) bool {
 		return false
 	}
 
-	s.outlines[file] = outline
+	s.kustomizationOutlines[file] = outline
 	for _, part := range slices.Concat(outline.Dependencies, outline.Patches) {
-		s.listedFiles[part] = true
+		s.listedInKustomization[part] = true
 	}
 	return true
 }
@@ -236,14 +236,14 @@ func (s *scanner) displayName(file string) string {
 	nearest := file
 	minDistance := 0
 	for _, p := range s.paths {
-		relative, err := filepath.Rel(p.real, file)
-		if p.real == "" || err != nil {
+		relative, err := filepath.Rel(p.resolved, file)
+		if p.resolved == "" || err != nil {
 			continue
 		}
 		// The closest input path needs the fewest ".." steps. Distances start at 1, so that 0 means "none found yet".
 		distance := 1 + strings.Count(relative, "..")
 		if minDistance == 0 || distance < minDistance {
-			nearest = filepath.Join(p.typed, relative)
+			nearest = filepath.Join(p.asTyped, relative)
 			minDistance = distance
 		}
 	}
@@ -282,22 +282,22 @@ func (s *scanner) loadDocuments(file string) []*document.Document {
 	return s.documentsByFile[file]
 }
 
-// entry is a possible starting point of a root: a kustomization, a chart, or the files in one directory that contain
+// entryPoint is a possible starting point of a root: a kustomization, a chart, or the files in one directory that contain
 // deployers.
-type entry struct {
+type entryPoint struct {
 	files           []string
 	isKustomization bool
 	isChart         bool // the file is a Chart.yaml
-	included        bool // another kustomization includes it
-	pathIndex       int
+	isIncluded      bool // another kustomization includes it
+	inputPathIndex  int
 	// entries with a lower rank are processed first
-	rank int
+	sortOrder int
 }
 
 // findEntries returns all entries, ordered so that an entry usually comes before the entries that it deploys.
-func (s *scanner) findEntries() (entries []entry) {
+func (s *scanner) findEntries() (entries []entryPoint) {
 	included := map[string]bool{}
-	for _, outline := range s.outlines {
+	for _, outline := range s.kustomizationOutlines {
 		for _, used := range outline.Dependencies {
 			included[realPath(used)] = true
 		}
@@ -308,15 +308,15 @@ func (s *scanner) findEntries() (entries []entry) {
 		for _, dir := range p.dirs {
 			// Each kustomization is an entry. The files with deployers that no kustomization includes form one more per
 			// directory.
-			deployerFiles := entry{pathIndex: i}
+			deployerFiles := entryPoint{inputPathIndex: i}
 			for _, file := range dir.files {
-				outline, hasOutline := s.outlines[file]
+				outline, hasOutline := s.kustomizationOutlines[file]
 				if hasOutline && (p.isKustomization || !outline.IsComponent) {
-					entries = append(entries, entry{
+					entries = append(entries, entryPoint{
 						files:           []string{file},
 						isKustomization: true,
-						pathIndex:       i,
-						included:        !p.isKustomization && included[dir.path],
+						inputPathIndex:  i,
+						isIncluded:      !p.isKustomization && included[dir.path],
 					})
 				} else if fileTargets := s.deployTargetsIn(file); len(fileTargets) > 0 {
 					targets = append(targets, fileTargets...)
@@ -341,7 +341,7 @@ func (s *scanner) findEntries() (entries []entry) {
 
 // sortEntries moves self-deploying entries to the front, and entries that are deployed or included by others to the
 // back.
-func sortEntries(entries []entry, targets []deployTarget) {
+func sortEntries(entries []entryPoint, targets []deployTarget) {
 	deploying := map[string]bool{}
 	deployed := map[string]bool{}
 	for _, target := range targets {
@@ -356,19 +356,19 @@ func sortEntries(entries []entry, targets []deployTarget) {
 	// the entry adds 2.
 	for i, e := range entries {
 		switch {
-		case e.included: // only becomes a root in a cycle, or if an unused component includes it
-			entries[i].rank = math.MaxInt32 / 2
+		case e.isIncluded: // only becomes a root in a cycle, or if an unused component includes it
+			entries[i].sortOrder = math.MaxInt32 / 2
 		case !deploying[filepath.Dir(e.files[0])]:
-			entries[i].rank = 1
+			entries[i].sortOrder = 1
 		}
 		for above := filepath.Dir(e.files[0]); above != filepath.Dir(above); above = filepath.Dir(above) {
 			if deployed[above] {
-				entries[i].rank += 2
+				entries[i].sortOrder += 2
 			}
 		}
 	}
 
-	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Compare(a.rank, b.rank) })
+	slices.SortStableFunc(entries, func(a, b entryPoint) int { return cmp.Compare(a.sortOrder, b.sortOrder) })
 }
 
 // deployTarget pairs a file that contains a deployer with the directory that it deploys.
@@ -381,7 +381,7 @@ func (s *scanner) deployTargetsIn(file string) (targets []deployTarget) {
 	}
 
 	for _, d := range s.loadDocuments(file) {
-		deployers, _ := parseDeployers(d, &location{s, file})
+		deployers, _ := parseDeployers(d, &deployerFile{s, file})
 		for _, dep := range deployers {
 			if dep.dir != "" {
 				targets = append(targets, deployTarget{file, dep.dir})

@@ -15,10 +15,10 @@ type sharedObject struct {
 	root *Root
 }
 
-// referencedFields returns the fields that decide whether a reference to the object works.
-func (o sharedObject) referencedFields() []byte {
+// fieldsAffectingReferences returns the fields that decide whether a reference to the object works.
+func (o sharedObject) fieldsAffectingReferences() []byte {
 	value, _ := o.JSON()
-	spec := document.DecodeLenient[withSpec[map[string]json.RawMessage]](value).Spec
+	spec := document.DecodeLenient[objectWithSpec[map[string]json.RawMessage]](value).Spec
 	return slices.Concat([]byte("spec"), spec["ports"], spec["externalName"], spec["listeners"], spec["from"], spec["to"])
 }
 
@@ -49,31 +49,31 @@ func (r *Repository) shareObjects(clusters []*Root) {
 		}
 		slices.Sort(wanted)
 		for _, namespace := range slices.Compact(wanted) {
-			c.borrowObjects(candidates[namespace])
+			c.addSharedObjects(candidates[namespace])
 		}
 	}
 }
 
-// borrowObjects adds candidates to SharedDocuments. It skips objects from roots that conflict with r or target another
+// addSharedObjects adds candidates to SharedDocuments. It skips objects from roots that conflict with r or target another
 // cluster, objects that r defines itself, and objects that different roots define differently.
-func (r *Root) borrowObjects(candidates []sharedObject) {
+func (r *Root) addSharedObjects(candidates []sharedObject) {
 	// r is a cluster made from a single root.
-	own := r.members[0]
+	own := r.mergedRoots[0]
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(o sharedObject) bool {
-		return o.root == own || o.root.cluster != own.cluster || own.ConflictsWith(o.root)
+		return o.root == own || o.root.targetCluster != own.targetCluster || own.ConflictsWith(o.root)
 	})
 
 	contents := map[string][]byte{}
 	skip := map[string]bool{}
 	for _, o := range candidates {
-		value := o.referencedFields()
+		value := o.fieldsAffectingReferences()
 		name := objectID(o.Document)
 		skip[name] = skip[name] || (contents[name] != nil && !bytes.Equal(contents[name], value))
 		contents[name] = value
 	}
 
 	for _, o := range candidates {
-		if name := objectID(o.Document); !skip[name] && r.updateClaims()[name] == nil {
+		if name := objectID(o.Document); !skip[name] && r.updateConflictIndex()[name] == nil {
 			r.SharedDocuments = append(r.SharedDocuments, o.Document)
 			skip[name] = true // add each object only once
 		}
