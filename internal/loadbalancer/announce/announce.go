@@ -33,11 +33,11 @@ type Reason uint8
 
 // Reasons for not announcing an address. Some apply to the address as a whole, others to a single node.
 const (
-	OtherLoadBalancerActive   Reason = iota + 1 // another load balancer runs, and both would answer
+	OtherLoadBalancerActive   Reason = iota + 1 // another load balancer is running, and may announce it too
 	NoPool                                      // no pool contains the address
-	NoFrontend                                  // no Service has an active frontend at the address
+	NoFrontend                                  // no Service currently accepts traffic at the address
 	NoEndpoint                                  // none of its Services has a ready endpoint
-	NoAdvertisement                             // no advertisement selects its pool and one of its Services
+	NoAdvertisement                             // no L2Advertisement or BGPAdvertisement selects the address
 	ExcludedByLabel                             // the node's label excludes it from load balancers
 	NotSelectedForL2                            // no L2Advertisement of the address selects the node
 	NodeNotReady                                // the node is not Ready
@@ -57,8 +57,8 @@ const (
 	NoCarrier                                   // the node's interfaces for the address are down
 	NoDSRSupport                                // the node's heartbeats do not advertise DSR support
 	OtherSubnet                                 // the node is on another subnet, so it cannot be reached by MAC address
-	OtherServiceHasPrecedence                   // the node lacks pods of the Service with precedence at a shared address
-	AgentsTooOld                                // the node has no pod, and not all agents are known to support that
+	OtherServiceHasPrecedence                   // the address is shared, and the node lacks an older Service's pods
+	AgentsTooOld                                // announcing from a node without a pod needs up-to-date agents
 )
 
 var reasonTexts = [...]string{
@@ -116,7 +116,7 @@ type Announcement struct {
 	eligibility       *eligibility              // nil if no node may forward traffic for the address
 	election          *election                 // nil unless the address is announced on the LAN
 	bgpAdvertisements []*model.BGPAdvertisement // the BGPAdvertisements that select the address
-	cluster           cluster                   // set by the Plan that returns the Announcement
+	cluster           cluster                   // the snapshot of the Plan that returned this Announcement
 }
 
 // SkippedNodes returns every node that does not announce the address on the LAN, with the reason. Ineligible nodes come
@@ -189,7 +189,7 @@ func (a *Announcement) CanForward(node string) bool {
 	if a.election == nil || node == a.Node || a.cluster.NodeByName(node) == nil {
 		return false
 	}
-	// These two reasons mean that the node is fit and has an endpoint, but has lost to another node.
+	// Both reasons mean that the node is healthy and has an endpoint, and that another node has merely won the election.
 	_, reason, _ := a.election.explainNode(a.cluster, a.cluster.NodeByName(node))
 	return reason == NotElected || reason == OnlyTerminating
 }
@@ -202,8 +202,8 @@ type Plan struct {
 	nodesChanged bool
 }
 
-// NodesChanged reports whether the state of any node may differ from the previous Plan. If so, CanForward may return a
-// different result even for addresses that Diff does not report.
+// NodesChanged reports whether any node's state may differ from the previous Plan. Callers that use CanForward must
+// then recheck every address, because Diff does not report all addresses for which its result has changed.
 func (p *Plan) NodesChanged() bool { return p.nodesChanged }
 
 // Snapshot returns the snapshot that the Plan was computed from.
@@ -274,7 +274,8 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 
 	l2Ads := matchingL2Advertisements(pool, services)
 	bgpAds := matchingBGPAdvertisements(pool, services)
-	// The eligibility is still set, because HasEndpointForNode needs it to drain routes that were advertised until now.
+	// Without an advertisement, nothing is announced. The eligibility is set anyway, so that HasEndpointForNode can tell
+	// whether a node may drain the BGP routes that it has advertised until now.
 	if len(l2Ads)+len(bgpAds) == 0 {
 		a.Reason = NoAdvertisement
 		a.eligibility = newEligibility(addr, services)
@@ -297,8 +298,8 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 		return a // the address is advertised only by BGP, which needs no election
 	}
 
-	// Elect the announcer on the LAN. During a migration, the other load balancer keeps every address that it can still
-	// announce there.
+	// Elect the announcer on the LAN. During a migration from another load balancer, minato leaves the address to that
+	// load balancer as long as one of its nodes can still announce it.
 	e := r.newElection(a.eligibility, l2Ads, previous)
 	leftToOtherLoadBalancer := r.hasOtherLoadBalancer() && r.otherLoadBalancerCanAnnounce(e)
 	if !leftToOtherLoadBalancer {
@@ -310,15 +311,16 @@ func (r *planRound) planAddress(addr netip.Addr, services []*model.Service, prev
 	return a
 }
 
-// notManagedReason returns the reason why minato is not responsible for an address, or 0 if it is. pool is the pool that
-// contains the address, and may be nil.
+// notManagedReason returns the reason why minato is not responsible for an address, or 0 if it is. pool is the pool
+// that contains the address, and may be nil.
 func (r *planRound) notManagedReason(pool *model.Pool, services []*model.Service) Reason {
 	lb := r.LoadBalancing
 	if r.hasOtherLoadBalancer() && len(lb.TakenOverNodes) == 0 {
 		return OtherLoadBalancerActive
 	}
 
-	// While the configuration is invalid, an address without a pool stays announced: the error may be in its pool.
+	// An address outside all pools stays announced while the configuration is invalid, because its pool may be missing
+	// only due to that error.
 	configInvalid := lb != nil && lb.Problem != ""
 	if pool == nil && !configInvalid {
 		return NoPool
@@ -336,9 +338,9 @@ func (r *planRound) hasOtherLoadBalancer() bool {
 	return r.LoadBalancing != nil && r.LoadBalancing.OtherLoadBalancer != ""
 }
 
-// otherLoadBalancerCanAnnounce reports whether a node that minato has not taken over yet can announce the address on
-// the LAN. The other load balancer's remaining speakers elect an announcer among themselves, so minato only announces
-// addresses that none of them can.
+// otherLoadBalancerCanAnnounce reports whether a node that has not been migrated to minato yet can announce the address
+// on the LAN. The other load balancer still runs its own election on those nodes, so minato must not announce such an
+// address too.
 func (r *planRound) otherLoadBalancerCanAnnounce(e *election) bool {
 	return slices.ContainsFunc(r.allCandidates(), func(node candidate) bool {
 		if r.LoadBalancing.OwnsBGPSessions(node.Name) {

@@ -16,7 +16,8 @@ const (
 	NumBuckets = 256
 	// MaxNodesPerBucket is the maximum number of nodes that are tried for one connection.
 	MaxNodesPerBucket = 8
-	// maxFirstNodeCandidates limits the nodes that may receive a bucket's new connections to those with the highest scores.
+	// maxFirstNodeCandidates is how many of a bucket's highest-scoring nodes are considered for receiving its new
+	// connections.
 	maxFirstNodeCandidates = 3
 )
 
@@ -28,8 +29,8 @@ const (
 func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 	scores := bucketScores(members)
 
-	// Sort each bucket's members: those with endpoints first, then by descending score. The first few members that accept
-	// new connections are the bucket's finalists.
+	// Sort each bucket's members: nodes with endpoints first, then by descending score. The first few members with a
+	// weight above 0 become the bucket's finalists, of which balanceBuckets chooses one to receive new connections.
 	var finalists [NumBuckets][]int
 	for bucket := range orders {
 		order := make([]int, len(members))
@@ -57,7 +58,8 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 		orders[bucket] = slices.Insert(others, 0, chosen)
 	}
 
-	// Truncate the orders. Nodes that may be dead go last, because packets would not reach the nodes behind them.
+	// Limit each order to MaxNodesPerBucket nodes. Nodes that miss heartbeats go last, because a dead node would not pass
+	// packets on to the nodes after it.
 	for bucket := range orders {
 		orders[bucket] = orders[bucket][:min(len(members), MaxNodesPerBucket)]
 		slices.SortStableFunc(orders[bucket], func(i, j int) int {
@@ -67,15 +69,14 @@ func BucketOrders(members []DSRMember) (orders [NumBuckets][]int) {
 	return orders
 }
 
-// bucketScores returns the rendezvous hash score of each member for each bucket. A member draws one pseudo-random
-// number per unit of weight and keeps the highest. A member with weight 0 still draws one, so that it stays near its
-// previous position in the order.
+// bucketScores returns each member's score for each bucket, by weighted rendezvous hashing. The score is the highest of
+// Weight pseudo-random numbers, which are seeded with the node's name. Weight 0 counts as 1, so that a node whose last
+// endpoint terminates stays near its previous position in the order.
 func bucketScores(members []DSRMember) [][NumBuckets]uint64 {
 	scores := make([][NumBuckets]uint64, len(members))
 	for i, member := range members {
 		seed := sha256.Sum256([]byte(member.Node))
 		rng := rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))
-		// Draw in rounds, each with one number for every bucket.
 		for draw := range max(member.Weight, 1) * NumBuckets {
 			bucket := draw % NumBuckets
 			scores[i][bucket] = max(scores[i][bucket], rng.Uint64())
@@ -84,8 +85,9 @@ func bucketScores(members []DSRMember) [][NumBuckets]uint64 {
 	return scores
 }
 
-// balanceBuckets chooses one finalist for each bucket, so that each member's share of the buckets is close to its share
-// of the weight. With so few buckets, hashing alone would be off by a fifth. It returns nil if all weights are 0.
+// balanceBuckets chooses, for each bucket, the finalist that receives its new connections. It makes each member's share
+// of the buckets match its share of the total weight; with only 256 buckets, hashing alone would miss that share by
+// about 20%. It returns nil if all weights are 0.
 func balanceBuckets(members []DSRMember, finalists *[NumBuckets][]int) (chosen []int) {
 	if len(finalists[0]) == 0 {
 		return nil
@@ -98,8 +100,9 @@ func balanceBuckets(members []DSRMember, finalists *[NumBuckets][]int) (chosen [
 		bucketCounts[nodes[0]]++
 	}
 
-	// Move buckets to other finalists as long as that lowers the sum of count²/weight over all members, so the loop
-	// terminates. cost and gain are the changes of that sum for the two members, multiplied by both weights.
+	// The imbalance is the sum of bucketCount²/weight over all members. Move a bucket to another finalist if the imbalance
+	// falls more at the old member (gain) than it rises at the new one (cost). Both are multiplied by the two weights to
+	// avoid division. Every move lowers the imbalance, so the loop terminates.
 	for moved := true; moved; {
 		moved = false
 		for bucket, nodes := range finalists {

@@ -10,7 +10,7 @@ import (
 type cluster struct {
 	*model.Snapshot
 	numNonExcludedNodes int  // the number of nodes without the exclude-from-external-load-balancers label
-	useElectionV2       bool // all agents support the second version of the election; see allSupportElectionV2
+	useElectionV2       bool // all agents support the election rules in sharing.go and edge.go
 }
 
 // withChanges returns a copy of c that is updated to the given snapshot.
@@ -31,16 +31,17 @@ func (c cluster) withChanges(snapshot *model.Snapshot, changes model.Changes) cl
 	return c
 }
 
-// allSupportElectionV2 reports whether the election may use the rules in sharing.go and edge.go. Each agent computes
-// the election on its own, so every agent that may announce must have advertised support for these rules.
+// allSupportElectionV2 reports whether all live agents support the newer election rules, for shared addresses
+// (sharing.go) and for announcers without a pod (edge.go). Each agent computes the election on its own, so all must use
+// the same rules.
 //
-// The peers listed here may be incomplete, so at least one of them must report that it has seen all agents. That need
-// not be this agent, which may have started after a node died, or may receive no heartbeats from one node.
+// This agent may not know every other agent, for example if one node's heartbeats do not reach it. So at least one peer
+// must also report that it has heard from all agents.
 func allSupportElectionV2(peers []model.Peer) bool {
 	anySeenAll := false
 	for _, peer := range peers {
 		if peer.State >= model.PeerDead {
-			continue // agents that start later never learn a dead peer's version
+			continue // ignore dead peers: agents that start later cannot learn their version, and all agents must agree
 		}
 		if !peer.ElectionV2 {
 			return false
@@ -50,7 +51,7 @@ func allSupportElectionV2(peers []model.Peer) bool {
 	return anySeenAll
 }
 
-// candidate is a node together with the state that affects its election for any address.
+// candidate is a node with its health and capabilities, which are the same in the elections for all addresses.
 type candidate struct {
 	*model.Node
 	unfitReason Reason // why the node should not announce any address; 0 if it is fit
@@ -60,8 +61,9 @@ type candidate struct {
 	supportsDSR      bool                 // copied from the node's model.Peer
 }
 
-// isRecoveringOrLeaving reports whether the node should announce only if no other node can. Such nodes are not ruled
-// out, because all nodes are recovering after the whole machine has been paused.
+// isRecoveringOrLeaving reports whether the node has only just come back, or is being removed. Such a node announces
+// only if no other node can. It is not ruled out, because all nodes may be recovering at once, for example after the
+// machine that hosts them was paused.
 func (c candidate) isRecoveringOrLeaving() bool {
 	return c.unfitReason == NodeRecovering || c.unfitReason == NodeLeaving
 }
@@ -92,8 +94,8 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 		result.unfitReason = ExcludedByLabel
 		result.unfitOnlyByLabel = hasHeartbeats || !c.LacksAgent(node.Name)
 	case !hasHeartbeats && c.LacksAgent(node.Name):
-		// Heartbeats outweigh the API here: an agent whose pod is not ready yet still counts as alive, because agents that do
-		// not read the agents' Service expect it to announce.
+		// An agent that sends heartbeats counts as alive, even if its pod is not ready yet. Some agents do not watch the
+		// readiness of agent pods, and all agents must elect the same node.
 		result.unfitReason = NoAgent
 	case state == model.PeerNew:
 		result.unfitReason = NodeRecovering
@@ -107,14 +109,15 @@ func (c cluster) evaluateNode(node *model.Node) candidate {
 // node has a better rank.
 type rank int
 
-// Each rank is followed by its demoted variant, for nodes that are recovering, leaving or only a last resort. A node's
-// rank is the sum of its endpoint rank and its demotion, so the order of these constants matters.
+// A node's rank depends on its endpoints. It is demoted by one step if the node is recovering, leaving, or excluded by
+// label. The code adds ranks, as in rankTerminating + rankReadyDemoted == rankTerminatingDemoted, so their order
+// matters.
 const (
 	rankReady rank = iota // the node has a ready endpoint
 	rankReadyDemoted
 	rankTerminating // the node's endpoints are serving, but terminating
 	rankTerminatingDemoted
-	rankDelegatedPortsOnly // the node serves only ports that lead to other Services (Service.Shares), as every node does
+	rankDelegatedPortsOnly // the node serves only ports that forward to other Services' endpoints (Service.Shares)
 	rankDelegatedPortsOnlyDemoted
 	numRanks
 )

@@ -18,14 +18,14 @@ type DSRPort struct {
 	SkippedNodes []SkippedNode
 }
 
-// DSRMember is a node that may hold connections to a DSRPort. Nodes without endpoints are members too, because their
-// pods may still be running.
+// DSRMember is a node that may hold connections to a DSRPort. A node without endpoints is a member too, because a pod
+// that is no longer an endpoint may still serve open connections.
 type DSRMember struct {
 	Node             string
 	Addr             netip.Addr
 	Weight           int  // the number of endpoints on the node that receive new connections
 	HasEndpoint      bool // the node has an endpoint, ready or not
-	MissesHeartbeats bool // no heartbeats arrive, so the node may be dead or use outdated bucket orders
+	MissesHeartbeats bool // the node may be dead, or its hung agent may have left outdated rules
 }
 
 // DSRServices returns the Services at the address that request direct server return.
@@ -61,8 +61,7 @@ func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, 
 
 	port := DSRPort{AddrPort: frontend.Addr, Service: svc.Name}
 	for _, c := range candidates {
-		// A usable node is still skipped if another node has a better priority. bestPriority is nil only if no node is
-		// usable.
+		// Only the nodes with the best priority receive new connections. (bestPriority is set if any skipReason is 0.)
 		if c.skipReason == 0 {
 			c.skipReason = c.priority.skipReason(*bestPriority)
 		}
@@ -82,8 +81,8 @@ func (a *Announcement) planDSRPort(svc *model.Service, frontend model.Frontend, 
 	return port
 }
 
-// dsrCandidates evaluates every peer's node for one DSR port. It also returns the best priority among the nodes that
-// can accept new connections, or nil if no node can.
+// dsrCandidates evaluates each node that is known from heartbeats for one DSR port. best is the best priority among the
+// nodes that can accept new connections, or nil if no node can.
 func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend,
 	subnets []netip.Prefix) (candidates []dsrCandidate, best *dsrPriority) {
 	hasEndpoint := map[string]bool{}
@@ -105,8 +104,8 @@ func (a *Announcement) dsrCandidates(svc *model.Service, frontend model.Frontend
 			c.numEndpoints = len(usable.Backends)
 		}
 
-		// A node is a member if packets can be passed to it. A node that misses heartbeats stays a member until its
-		// connections may be reset.
+		// A node is a member if packets can be forwarded to it. A node that misses heartbeats remains a member, so that its
+		// connections survive, until mayResetDeadNodeConns gives up on them.
 		c.skipReason = dsrUnreachableReason(peer, c.Addr, subnets)
 		if peer.State == model.PeerDead && (c.skipReason != 0 || mayResetDeadNodeConns(svc, node)) {
 			c.skipReason = NodeDead
@@ -140,7 +139,7 @@ type dsrCandidate struct {
 type dsrPriority struct {
 	rank             rank
 	notSelectedForL2 bool   // no L2Advertisement selects the node
-	demotionReason   Reason // why the rank is demoted, if it is
+	demotionReason   Reason // why the node ranks below healthy nodes, such as NodeRecovering; 0 if it does not
 }
 
 func (p dsrPriority) compare(other dsrPriority) int {
@@ -168,8 +167,8 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 	}
 
 	cand := a.cluster.evaluateNode(node)
-	// Score the node as in the election. If a node without a pod may announce the address, a node that no L2Advertisement
-	// selects may receive connections too, at a lower priority.
+	// Score the node as in the election. A node that no L2Advertisement selects is normally ruled out. But if the
+	// announcer needs no pod of its own, such a node may receive connections, at a lower priority.
 	s, reason := a.election.scoreNode(cand)
 	unselected := reason == NotSelectedForL2 && a.election.allowsAnnouncerWithoutPod()
 	if unselected {
@@ -189,12 +188,13 @@ func (a *Announcement) nodeDSRPriority(node *model.Node, usable model.Selection)
 	return dsrPriority{rank: s.rank, notSelectedForL2: unselected, demotionReason: cand.unfitReason}, 0
 }
 
-// ConvergencePeriod is how long nodes may disagree about the members of a DSR port without resetting a connection.
+// ConvergencePeriod is how long all nodes are given to learn of a change in the members of a DSR port. During this
+// time, a packet of an unknown connection is dropped instead of being answered with a TCP reset.
 const ConvergencePeriod = 5 * time.Second
 
-// mayResetDeadNodeConns reports whether the connections to a node that misses heartbeats may be reset. The node's agent
-// may merely be hung, so the Node must also be NotReady, or the Service must request early resets with a short drain
-// timeout.
+// mayResetDeadNodeConns reports whether to give up on the connections of a node that misses heartbeats. Missed
+// heartbeats alone are not enough, because only the agent may be hung. The Node must also be NotReady, or the Service
+// must have a very short drain timeout.
 func mayResetDeadNodeConns(svc *model.Service, node *model.Node) bool {
 	return !node.Ready || (svc.DrainTimeout != nil && *svc.DrainTimeout <= ConvergencePeriod)
 }

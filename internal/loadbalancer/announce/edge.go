@@ -6,12 +6,12 @@ import (
 	"minato/internal/model"
 )
 
-// This file lets a node without a pod (an edge node) announce an address that uses direct server return. That happens
-// only if none of the nodes that the L2Advertisements select has a pod, for example because they select the nodes at
-// the edge of a network.
+// This file lets a node without a pod (an edge node) announce an address that uses direct server return, and forward
+// its connections to the nodes with pods. That is needed if the L2Advertisements select only nodes without pods, such
+// as the nodes at the edge of a network.
 
-// allowsAnnouncerWithoutPod reports whether a node without a pod may announce the address. If so, nodes that no
-// L2Advertisement selects may receive its connections.
+// allowsAnnouncerWithoutPod reports whether a node without a pod may announce the address, and forward its connections
+// by DSR. The nodes that receive them need not be selected by an L2Advertisement.
 func (e *election) allowsAnnouncerWithoutPod() bool { return e.useElectionV2 && e.usesDSR() }
 
 // usesDSR reports whether any Service at the address requests direct server return.
@@ -19,7 +19,8 @@ func (e *election) usesDSR() bool {
 	return slices.ContainsFunc(e.services, func(svc *model.Service) bool { return svc.DSR })
 }
 
-// reasonForNodeWithoutPod explains why a node that is selected but has no pod does not announce the address.
+// reasonForNodeWithoutPod explains why a node does not announce the address if an L2Advertisement selects the node, but
+// the node has no pod.
 func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 	isUnselected := func(name string) bool {
 		node := c.NodeByName(name)
@@ -39,8 +40,8 @@ func (e *election) reasonForNodeWithoutPod(c cluster, cand candidate) Reason {
 	return NoLocalEndpoint
 }
 
-// bestNodeWithoutPod returns the score of the best selected node that supports DSR. It returns the zero score if there is no
-// such node, or if no node could receive the connections.
+// bestNodeWithoutPod elects an announcer that only forwards connections by DSR, and so needs no pod. It returns the
+// zero score if no L2Advertisement selects a node that supports DSR, or if no node could receive the connections.
 func (r *planRound) bestNodeWithoutPod(e *election) score {
 	if !slices.ContainsFunc(r.allCandidates(), e.canReceiveDSR) {
 		return score{}
@@ -65,7 +66,6 @@ func (e *election) canReceiveDSR(cand candidate) bool {
 		return false
 	}
 
-	// The node must have an endpoint of a Service that uses DSR. An endpoint of another Service does not count.
 	for i, svc := range e.services {
 		_, canServe := e.rankNodeForServices(cand.Node, e.services[i:i+1])
 		if canServe && svc.DSR {

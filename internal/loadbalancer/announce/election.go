@@ -10,24 +10,24 @@ import (
 	"minato/internal/model"
 )
 
-// All nodes without a local endpoint forward connections equally well, so only the best of them can win. The election
-// therefore needs to track only a short list of such nodes, besides the nodes with endpoints.
+// election chooses the node that announces one address on the LAN. To stay cheap in large clusters, it compares only
+// the nodes with local endpoints, and a shortlist of the best-scoring nodes overall.
 type election struct {
 	*eligibility
 	hashSuffix     string // appended to the node name before hashing
 	advertisements []model.L2Advertisement
 	useElectionV2  bool // see allSupportElectionV2
 
-	shortlist      *shortlist // nil unless servedByAnyNode
+	shortlist      *shortlist // nil if only nodes with local endpoints can serve the address
 	winner         score      // zero if no node can announce the address
-	winnerHasNoPod bool       // the winner has no endpoint; see edge.go
+	winnerHasNoPod bool       // the winner only forwards connections by DSR; see edge.go
 }
 
 // score orders the nodes in the election for one address. The lowest score wins.
 type score struct {
 	node string
-	// noCarrier is true if the node's interface for the address is down. Such nodes come last. If one wins anyway, its
-	// agent reports that the interface is down.
+	// noCarrier is true if the node's interface for the address is down. Such a node wins only if no other node can, and
+	// its agent then reports the problem.
 	noCarrier    bool
 	serviceRanks serviceRanks
 	rank         rank
@@ -52,7 +52,8 @@ func (s score) beats(other score) bool { return other.node == "" || s.compare(ot
 // announce the address.
 func (e *election) scoreNode(cand candidate) (score, Reason) {
 	s := score{node: cand.Name, l2Permission: permissionForNode(cand.Node, e.advertisements)}
-	// A demoted node is not ruled out, but wins only if no fit node is as well suited.
+	// A node that is recovering, leaving, or excluded by label but usable as a last resort is demoted: it loses to healthy
+	// nodes with equally good endpoints.
 	demoted := cand.isRecoveringOrLeaving() || (cand.unfitOnlyByLabel && e.mayUseExcludedNodes)
 	switch {
 	case !s.isNodeSelected:
@@ -94,7 +95,8 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 		return 0, reason, false
 	}
 
-	// If the winner has no pod and only passes connections on, nodes need DSR support instead of an endpoint.
+	// When the announcer only forwards connections by DSR, a node is eligible if it supports DSR. Otherwise it needs an
+	// endpoint.
 	if e.winnerHasNoPod && !cand.supportsDSR {
 		return 0, NoDSRSupport, false
 	}
@@ -110,16 +112,16 @@ func (e *election) explainNode(c cluster, node *model.Node) (nodeRank rank, reas
 	case s.noCarrier && node.Name != e.winner.node:
 		return s.rank, NoCarrier, true
 	case s.rank == e.winner.rank && s.serviceRanks == e.winner.serviceRanks:
-		return s.rank, NotElected, true // only the preference or the hash differs
+		return s.rank, NotElected, true // the node has lost only by its preference weight or its hash
 	case s.rank >= rankDelegatedPortsOnly && e.winner.rank < rankDelegatedPortsOnly:
-		return s.rank, NoLocalEndpoint, true // the node serves only the ports that every node serves
+		return s.rank, NoLocalEndpoint, true // the node has no endpoint, and the winner has one
 	case s.rank >= rankTerminating && s.rank < rankDelegatedPortsOnly && s.rank != e.winner.rank:
 		return s.rank, OnlyTerminating, true
 	case s.serviceRanks != e.winner.serviceRanks && (s.rank <= e.winner.rank || !e.servesOldestService(node)):
 		// The address is shared, and the winner has better endpoints of an older Service.
 		return s.rank, OtherServiceHasPrecedence, true
 	}
-	return s.rank, cand.unfitReason, true // the node is recovering, leaving, or only a last resort
+	return s.rank, cand.unfitReason, true // the node was demoted; see scoreNode
 }
 
 // newElection elects the announcer of an address. It reuses the shortlist of the previous announcement if that is still
@@ -144,8 +146,8 @@ func (r *planRound) newElection(elig *eligibility, ads []model.L2Advertisement, 
 	return e
 }
 
-// canReuseShortlist reports whether the previous announcement has a shortlist that only needs the changed nodes
-// applied.
+// canReuseShortlist reports whether the previous announcement's shortlist can be updated for the changed nodes, instead
+// of being rebuilt from all nodes.
 func (r *planRound) canReuseShortlist(previous *Announcement, ads []model.L2Advertisement) bool {
 	if r.replanAll || previous == nil || previous.election == nil {
 		return false
@@ -169,7 +171,7 @@ func (r *planRound) updateElection(e *election) *election {
 		return cand.Name == e.winner.node || (reason == 0 && s.beats(e.winner))
 	})
 
-	// If a node without a pod has won or could win, a change of any node may matter.
+	// An announcer without a pod is chosen among all nodes, so any node change requires a new election.
 	needsEdgeNode := e.winnerHasNoPod || (e.winner.node == "" && e.allowsAnnouncerWithoutPod())
 	if list == e.shortlist && !winnerMayChange && !needsEdgeNode {
 		return e
@@ -181,7 +183,7 @@ func (r *planRound) updateElection(e *election) *election {
 	return &next
 }
 
-// electWinner sets the winner of a new election. It falls back to an edge node if no node with endpoints is eligible.
+// electWinner sets e.winner to the best node with endpoints. If there is none, it tries the nodes without a pod.
 func (r *planRound) electWinner(e *election) {
 	e.winner = r.bestNodeWithEndpoints(e)
 	e.winnerHasNoPod = false
@@ -209,7 +211,8 @@ func (r *planRound) bestNodeWithEndpoints(e *election) score {
 	}
 	slices.SortFunc(contenders, score.compare)
 
-	// applyEndpointRank can only make a score worse, so the loop usually inspects the endpoints of just one node.
+	// Check the contenders' endpoints, best score first. Endpoints can only make a score worse, so stop at the first
+	// contender that cannot beat the best result so far. That is usually the second one.
 	var best score
 	for _, contender := range contenders {
 		if !contender.beats(best) {

@@ -12,12 +12,12 @@ import (
 type eligibility struct {
 	addr            netip.Addr
 	services        []*model.Service
-	servedByAnyNode bool     // a Service has traffic policy Cluster, or a port that leads to other Services (Shares)
+	servedByAnyNode bool     // a node needs no local endpoint, for example with traffic policy Cluster
 	endpointNodes   []string // the nodes with endpoints of the Services with traffic policy Local, sorted
-	// mayUseExcludedNodes is true if nodes with the exclude-from-external-load-balancers label may announce the address when no
-	// other node can. All Services must allow that, and servedByAnyNode must be false.
+	// mayUseExcludedNodes is true if nodes with the exclude-from-external-load-balancers label may announce the address as
+	// a last resort. This requires that every Service opts in, and that only nodes with local endpoints can serve it.
 	mayUseExcludedNodes bool
-	precedenceServices  []*model.Service // nil unless the address is shared; see selectPrecedenceServices
+	precedenceServices  []*model.Service // the Services whose pods decide which node announces a shared address
 }
 
 func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
@@ -28,7 +28,8 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 			continue
 		}
 
-		// With traffic policy Local, a node needs an endpoint of its own, except for ports that lead to other Services.
+		// With traffic policy Local, a node needs a local endpoint. The exception is a port that forwards to other Services'
+		// endpoints (Shares), which any node can serve.
 		e.servedByAnyNode = e.servedByAnyNode || len(svc.Shares) > 0
 		for backend := range svc.AllBackends() {
 			if backend.Ready || backend.Serving {
@@ -44,8 +45,8 @@ func newEligibility(addr netip.Addr, services []*model.Service) *eligibility {
 	return e
 }
 
-// needsExcludedNodes reports whether nodes that are excluded by label must advertise the address as a last resort,
-// because no other node has a ready endpoint.
+// needsExcludedNodes reports whether nodes with the exclude-from-external-load-balancers label must advertise the
+// address as a last resort, because no other node has a ready endpoint.
 func (e *eligibility) needsExcludedNodes(c cluster) bool {
 	isIncludedAndReady := func(name string) bool {
 		node := c.NodeByName(name)
@@ -64,8 +65,8 @@ func (e *eligibility) hasLocalEndpoint(cand candidate) bool {
 	return found
 }
 
-// rankNode ranks a node by its backends for external connections, on any port of the address. It returns false if the
-// node cannot serve any port.
+// rankNode ranks a node by the best backend to which it can send external connections, on any port of the address. It
+// returns false if the node cannot serve any port.
 func (e *eligibility) rankNode(node *model.Node) (rank, bool) {
 	return e.rankNodeForServices(node, e.services)
 }
@@ -76,8 +77,8 @@ func (e *eligibility) rankNodeForServices(node *model.Node, services []*model.Se
 
 	var hasShares, hasTerminating bool
 	for svc, frontend := range frontendsAt(e.addr, services) {
-		// Every node serves a port that leads to other Services (Shares), if only to refuse connections. So the other ports
-		// determine the rank.
+		// A port that forwards to other Services' endpoints (Shares) is handled by every node, so it does not help to rank
+		// them.
 		if svc.HasShares(frontend.PortName) {
 			hasShares = true
 			continue
@@ -119,8 +120,8 @@ func frontendsAt(addr netip.Addr, services []*model.Service) func(yield func(*mo
 }
 
 // frontendStatus reports whether any of the Services has a frontend at addr, and whether any such frontend has a usable
-// endpoint. A port that leads to other Services (Shares) always counts as having one. Even if its shares are invalid,
-// the address must be announced so that clients are refused.
+// endpoint. A port that forwards to other Services (Shares) always counts as usable: even if that forwarding is
+// misconfigured, the address must be announced so that clients get a refusal.
 func frontendStatus(addr netip.Addr, services []*model.Service) (hasFrontend, hasEndpoint bool) {
 	for svc, frontend := range frontendsAt(addr, services) {
 		hasFrontend = true

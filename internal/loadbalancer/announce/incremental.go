@@ -23,8 +23,8 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	// During a migration, any node change can affect any address; see otherLoadBalancerCanAnnounce.
 	migrating := s.LoadBalancing != nil && len(s.LoadBalancing.TakenOverNodes) > 0
 	toPlan := servicesByAddr{}
-	// Either start over with all addresses, or collect only those of the changed Services and update the elections of the
-	// rest for the changed nodes.
+	// Replan all addresses if a change can affect them all. Otherwise replan only the addresses of changed Services, and
+	// update the other addresses for the changed nodes.
 	if round.replanAll || changes.LoadBalancing || (migrating && len(round.changedNodes) > 0) {
 		next.announcements = model.NewOrderedMap[netip.Addr, *Announcement](netip.Addr.Compare)
 		for svc := range s.Services() {
@@ -101,9 +101,9 @@ func (r *planRound) allCandidates() []candidate {
 	return r.candidates
 }
 
-// applyNodeChanges updates the announcements for this round's changed nodes. It skips the addresses in toPlan, which
-// are replanned anyway. If peersChanged is true, it replaces every LAN announcement by a copy, so that Plan.Diff
-// reports all of them as changed.
+// applyNodeChanges updates the announcements for the nodes that have changed. It skips the addresses in toPlan, which
+// are replanned anyway. peersChanged means that a heartbeat state has changed; Plan.Diff must then report every address
+// that is announced on the LAN, so each of these announcements is replaced by a copy.
 func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, *Announcement], toPlan servicesByAddr,
 	peersChanged bool) model.OrderedMap[netip.Addr, *Announcement] {
 	if len(r.changedNodes) == 0 {
@@ -115,16 +115,16 @@ func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, 
 			continue
 		}
 
-		// updateElection returns the same pointer if the election is not affected.
 		e := a.election
 		if e != nil {
 			e = r.updateElection(e)
 		}
 		lanChanged := e != a.election || (e != nil && peersChanged)
 
-		// Nodes that are excluded by label may advertise the address only if no other node has a ready endpoint. So a change
-		// of a node with an endpoint can change the routes of other nodes.
-		routesChanged := a.eligibility.mayUseExcludedNodes && slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
+		// Nodes with the exclude-from-external-load-balancers label advertise the address only while no other node has a
+		// ready endpoint. So when a node with an endpoint changes, their BGP routes may change too.
+		routesChanged := a.eligibility.mayUseExcludedNodes &&
+			slices.ContainsFunc(r.changedNodes, a.eligibility.hasLocalEndpoint)
 		if !lanChanged && !routesChanged {
 			continue
 		}
@@ -134,7 +134,7 @@ func (r *planRound) applyNodeChanges(announcements model.OrderedMap[netip.Addr, 
 			next.setElection(e)
 		}
 		if routesChanged {
-			next.eligibility = new(*a.eligibility) // a new pointer makes DiffRoutes report the address
+			next.eligibility = new(*a.eligibility) // DiffRoutes detects changes by comparing this pointer
 		}
 		announcements = announcements.Set(addr, &next)
 	}
@@ -147,8 +147,8 @@ type servicesByAddr map[netip.Addr]serviceSet
 
 type serviceSet map[model.ServiceName]bool
 
-// markForReplanning marks all load balancer addresses of version, an old or the current version of a Service, for
-// replanning. It lists the Service only under the addresses that current still has. Either argument may be nil.
+// markForReplanning adds the load balancer addresses of one version of a Service to m. current is the Service's latest
+// version; the Service is recorded as a user of an address only if current still has it. Either may be nil.
 func (m servicesByAddr) markForReplanning(version, current *model.Service) {
 	for _, addr := range loadBalancerAddrs(version) {
 		if m[addr] == nil {

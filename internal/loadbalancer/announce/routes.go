@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// Route is a prefix that a node advertises to a peer because of one advertisement.
+// Route is a prefix that a node advertises to one BGP peer, with the BGPAdvertisement that asks for it.
 type Route struct {
 	Peer          string
 	Prefix        netip.Prefix
@@ -75,8 +75,8 @@ func (a *Announcement) BGPAdvertisers() (advertisers []BGPAdvertiser, skipped []
 
 	for node := range a.cluster.Nodes() {
 		routes, reason := a.routesForNode(node)
-		// routesForNode does not check for a ready agent, because an agent that is not ready yet must still advertise its
-		// routes.
+		// A node without a ready agent is listed as skipped. This is checked here and not in routesForNode, because agents
+		// call that function too, and must advertise their routes before they are ready.
 		if reason == 0 && a.cluster.LacksAgent(node.Name) {
 			reason = NoAgent
 		}
@@ -106,11 +106,11 @@ func (a *Announcement) routesForNode(node *model.Node) ([]Route, Reason) {
 	}
 
 	nodeRank, canServe := a.eligibility.rankNode(node)
-	// The routes drain if the node is leaving, or has only terminating endpoints. The endpoints do not matter with traffic
-	// policy Cluster: all nodes then use the same ones, so draining this node would not help.
+	// Drain the routes if the node is leaving, or has only terminating endpoints. With traffic policy Cluster, all nodes
+	// use the same endpoints, so terminating endpoints are no reason to prefer another node.
 	draining := node.Terminating || (nodeRank == rankTerminating && !a.eligibility.servedByAnyNode)
 
-	// Create a route for each advertisement that selects the node, to each of the node's peers that it applies to.
+	// Create one route for each combination of a BGPAdvertisement and a BGP peer that both apply to this node.
 	lb := a.cluster.LoadBalancing
 	pool := lb.PoolByAddr(a.Addr)
 	ipv6 := a.Addr.Is6()
@@ -187,8 +187,8 @@ func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *An
 	reportAll := older.cluster.Snapshot == nil || p.cluster.Snapshot == nil ||
 		!SameNodeRoutes(older.cluster.NodeByName(node), p.cluster.NodeByName(node))
 
-	// Removed addresses are always reported here. Replanned ones have a new eligibility; they are reported here only if
-	// the loop below does not run.
+	// Report the removed addresses, and the replanned ones unless all addresses are reported below. Replanning an address
+	// replaces its eligibility, so a different pointer identifies it.
 	p.announcements.Diff(older.announcements, func(addr netip.Addr, old, new *Announcement) {
 		if new == nil {
 			changed(addr, nil)
@@ -207,8 +207,8 @@ func (p *Plan) DiffRoutes(older *Plan, node string, changed func(netip.Addr, *An
 	}
 }
 
-// SameAdvertisers reports whether every node is certain to advertise the address to the same peers as in the older
-// announcement. That is the case if only the endpoints of Services with traffic policy Cluster have changed. Both a and
+// SameAdvertisers reports whether the same nodes certainly advertise the address to the same BGP peers as in older. It
+// returns true only if all Services have traffic policy Cluster, and at most their endpoints have changed. Both a and
 // older may be nil.
 func (a *Announcement) SameAdvertisers(older *Announcement) bool {
 	if !a.usesBGPWithClusterPolicy() || !older.usesBGPWithClusterPolicy() {

@@ -29,10 +29,10 @@ func localServicesByAge(services []*model.Service) []*model.Service {
 	return local
 }
 
-// selectPrecedenceServices returns the Services whose pods determine which node announces a shared address. The first is
-// the oldest Service with an endpoint, so that a new Service cannot take traffic away from it. The rest are the
-// Services with endpoints in that Service's namespace. Other namespaces have no say, because they could move the
-// address back and forth until connections are lost.
+// selectPrecedenceServices returns the Services whose pods decide which node announces a shared address, oldest first.
+// The oldest Service with an endpoint has precedence, so that a new Service cannot take traffic away from it. Only
+// Services in that Service's namespace follow it; otherwise another tenant could make the address flap between nodes,
+// and break connections.
 func selectPrecedenceServices(addr netip.Addr, services []*model.Service) []*model.Service {
 	local := slices.DeleteFunc(localServicesByAge(services), func(svc *model.Service) bool {
 		_, hasEndpoint := frontendStatus(addr, []*model.Service{svc})
@@ -46,13 +46,12 @@ func selectPrecedenceServices(addr netip.Addr, services []*model.Service) []*mod
 	return slices.DeleteFunc(local, func(svc *model.Service) bool { return svc.Name.Namespace != namespace })
 }
 
-// serviceRanks holds a node's rank for each Service that has a say in the election (see selectPrecedenceServices). It has
-// one byte per Service, so that it can be compared as a string; lower is better. It is empty for a fit node that has
-// ready endpoints of all these Services.
+// serviceRanks holds a node's ranks at a shared address: one byte for each of eligibility.precedenceServices, oldest
+// Service first. Comparing two of these strings therefore gives the oldest Service precedence; lower is better.
 type serviceRanks string
 
-// rankPerService ranks a node for each deciding Service. base is the rank of the node itself, and is added to the rank
-// of its endpoints.
+// rankPerService ranks a node by its endpoints of each Service in e.precedenceServices. base is added to each rank, and
+// is nonzero for a demoted node.
 func (e *eligibility) rankPerService(node *model.Node, base rank) serviceRanks {
 	var ranks []byte
 	for i := range e.precedenceServices {
@@ -60,13 +59,14 @@ func (e *eligibility) rankPerService(node *model.Node, base rank) serviceRanks {
 		ranks = append(ranks, byte(base+endpointRank))
 	}
 
-	// Trim trailing best ranks, so that the best possible result equals the empty value in a score from scoreNode.
+	// Trim trailing rankReady bytes, so that a node with ready endpoints of all Services gets "". That is the value that
+	// scoreNode assumes before endpoints are checked.
 	const readyByte = string(rune(rankReady))
 	return serviceRanks(strings.TrimRight(string(ranks), readyByte))
 }
 
-// servesOldestService reports whether a node has an endpoint of the oldest deciding Service. It returns true if there
-// are no deciding Services.
+// servesOldestService reports whether a node has an endpoint of the Service that has precedence at a shared address. It
+// returns true if no Service has precedence.
 func (e *eligibility) servesOldestService(node *model.Node) bool {
 	if len(e.precedenceServices) == 0 {
 		return true
@@ -119,21 +119,21 @@ func (a *Announcement) UnreachableOnLANFinding(svc *model.Service, frontend mode
 	return finding.Fixf("%s", a.suggestFix(svc, frontend))
 }
 
-// announcerMayLackPods reports whether a node without any pod of svc may announce the address, although svc has traffic policy
-// Local. This can happen if the address is shared, or if the announcer only passes connections on with DSR.
+// announcerMayLackPods reports whether the announcing node may have no pod of svc, although svc has traffic policy
+// Local. This happens if the address is shared, or if the announcer only forwards connections by DSR.
 func (a *Announcement) announcerMayLackPods(svc *model.Service) bool {
 	announcedByEdge := a.election != nil && a.election.winnerHasNoPod
 	return a.eligibility != nil && svc.ExternalTrafficPolicy == model.Local && (len(a.Services) > 1 || announcedByEdge)
 }
 
-// needsLocalPod reports whether a frontend of a Service with traffic policy Local has endpoints that are only reachable
-// through their own nodes. Ports with Shares are reachable through any node.
+// needsLocalPod reports whether a frontend with traffic policy Local loses traffic on a node without a pod. That is not
+// so if it has no endpoints anyway, or if it forwards to other Services' endpoints (Shares).
 func needsLocalPod(svc *model.Service, frontend model.Frontend) bool {
 	return !svc.HasShares(frontend.PortName) && model.Select(svc, frontend, nil, model.Outside).Verdict != model.Reject
 }
 
-// describeOlderService returns a phrase for a finding that names the Service with precedence over svc, or "" if there is
-// none.
+// describeOlderService returns " for the older Service NAME" if another Service has precedence over svc at the address,
+// and "" otherwise.
 func (a *Announcement) describeOlderService(svc *model.Service) string {
 	deciding := a.eligibility.precedenceServices
 	if len(deciding) == 0 || deciding[0].Name == svc.Name {
@@ -142,7 +142,8 @@ func (a *Announcement) describeOlderService(svc *model.Service) string {
 	return " for the older Service " + deciding[0].Name.String()
 }
 
-const adviceUseOwnAddr = "give the Service an address of its own, or run its pods on the same nodes as those of the others"
+const adviceUseOwnAddr = "give the Service an address of its own, " +
+	"or run its pods on the same nodes as those of the others"
 
 // suggestFix returns advice for a frontend that receives no traffic because the announcing node has no pod for it.
 func (a *Announcement) suggestFix(svc *model.Service, frontend model.Frontend) string {

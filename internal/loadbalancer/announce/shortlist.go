@@ -2,18 +2,19 @@ package announce
 
 import "slices"
 
-// maxShortlistLength is how many of the best nodes are remembered for each address. All nodes of the cluster are scored
-// again only after all of these have dropped out.
+// maxShortlistLength is how many of the best nodes are remembered for each address. The whole cluster must be scored
+// again only when all of these nodes have become ineligible.
 const maxShortlistLength = 6
 
-// shortlist holds the best-scoring nodes for an address, ignoring endpoints. It is immutable once an election refers to
-// it.
+// shortlist holds the best-scoring nodes for an address, regardless of their endpoints. It must not be modified once an
+// election uses it.
 type shortlist struct {
 	scores             []score // sorted, best first
-	admissionThreshold score   // every node that beats this score is listed; zero if all eligible nodes are listed
+	admissionThreshold score   // a node must beat this score to be listed; zero until the list has overflowed
 }
 
-// add inserts a score if it beats the cutoff. If the list overflows, its worst score becomes the new cutoff.
+// add inserts a score if it beats admissionThreshold. If the list overflows, the worst score is removed and becomes the
+// new threshold.
 func (l *shortlist) add(s score) {
 	if !s.beats(l.admissionThreshold) {
 		return
@@ -57,7 +58,7 @@ func (r *planRound) updateShortlist(e *election, old *shortlist) *shortlist {
 		}
 	}
 
-	// If all listed nodes have dropped out, but others were cut off earlier, all nodes must be scored again.
+	// If the list has become empty but has overflowed before, there may be eligible nodes that it has forgotten.
 	exhausted := len(list.scores) == 0 && list.admissionThreshold.node != ""
 	if exhausted {
 		return r.newShortlist(e)

@@ -21,7 +21,7 @@ func WriteText(w io.Writer, list []*Announcement) error {
 	overBGP := slices.DeleteFunc(slices.Clone(list), func(a *Announcement) bool { return !a.UsesBGP() })
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 
-	// Print the header of the LAN table also if there are no announcements at all.
+	// If there are no announcements at all, print just the header of the LAN table.
 	if len(onLAN) > 0 || len(overBGP) == 0 {
 		fmt.Fprintln(table, "ADDRESS\tNODE\tPOOL\tSERVICES\tNOT BY")
 	}
@@ -57,7 +57,7 @@ func (a *Announcement) writeRow(w io.Writer, announcers, skipped string) {
 	fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", a.Addr, announcers, cmp.Or(a.Pool, "-"), services, skipped)
 }
 
-// formatAdvertisers lists the nodes, grouped by their BGP peers, as in "node1,node2 to left; node3 to right".
+// formatAdvertisers lists the nodes, grouped by their BGP peers, as in "node1,node2 to router-a; node3 to router-b".
 func formatAdvertisers(advertisers []BGPAdvertiser) string {
 	var groups []string // the distinct peer lists, in order of appearance
 	nodesByPeers := map[string][]string{}
