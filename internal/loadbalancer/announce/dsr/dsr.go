@@ -43,7 +43,7 @@ import (
 )
 
 const (
-	// heartbeatWarmupPeriod is how long a new process collects heartbeats before it replaces inherited rules.
+	// heartbeatWarmupPeriod is how long a new process collects heartbeats before it replaces the previous process's rules.
 	heartbeatWarmupPeriod = 500 * time.Millisecond
 	// linkRefreshInterval is the minimum time between two listings of the node's interfaces.
 	linkRefreshInterval = 10 * time.Second
@@ -52,7 +52,7 @@ const (
 // Config configures an Applier.
 type Config struct {
 	Node            model.Node              // only Name, Netns and Addrs are used
-	Commit          func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
+	Commit          func(*nfnl.Batch) error // commits an nftables batch; nil if minato is not the node's Service proxy
 	Path            *pass.EgressPath
 	SendsHeartbeats bool // whether the node sends heartbeats, which DSR requires
 	// PredecessorDone is closed once the previous process has stopped serving the node. It is nil if there was none.
@@ -74,10 +74,10 @@ type Applier struct {
 	plan              *announce.Plan             // nil while no Service requests DSR
 	addresses         map[netip.Addr]addressState
 	hasInheritedRules bool            // the kernel still has the previous process's rules
-	warmupStartedAt   time.Time       // when this process became the only receiver of the heartbeats
+	warmupStartedAt   time.Time       // since when no previous process has shared the heartbeat port
 	linksListedAt     time.Time       // when the interfaces were last listed
 	linksChanged      bool            // the interfaces have changed since the last plan
-	obstacles         *pass.Obstacles // the result of cfg.Path.Obstacles at the time of the last plan
+	obstacles         *pass.Obstacles // the firewall and qdisc problems that the last plan was based on
 	stopped           bool            // Run has returned
 	programErr        error           // the error of the last Program
 }
@@ -87,12 +87,12 @@ type addressState struct {
 	ports          []announce.DSRPort
 	hops           []*hopTable      // one for each element of ports
 	portsToProbe   []netip.AddrPort // the ports that would use DSR if no firewall or qdisc dropped their packets
-	fallbackReason string           // why some or all ports fall back to plain traffic policy Local
-	lastWarning    string           // the text of the last Event
+	fallbackReason string           // why some or all ports use traffic policy Local without DSR
+	lastWarning    string           // the text of the last Kubernetes Event about the address
 }
 
-// New creates an Applier. It commits a trial transaction to probe the kernel, so it must be called before the dataplane
-// reads the kernel's state.
+// New creates an Applier. It must be called before the dataplane reads the kernel's nftables state, because it commits
+// a test transaction to find out which features the kernel supports.
 func New(cfg Config) (*Applier, error) {
 	conn, err := nfnl.Open(netns.FromPath(cfg.Node.Netns))
 	if err != nil {
@@ -103,7 +103,7 @@ func New(cfg Config) (*Applier, error) {
 	if !cfg.SendsHeartbeats {
 		a.unsupportedErr = errors.New("it sends no heartbeats")
 	}
-	// Without the proxy, DSR cannot work, but a previous process's rules must still be removed.
+	// DSR needs minato's Service proxy. Without it, the Applier only removes the rules that a previous process has left.
 	if cfg.Commit == nil {
 		a.unsupportedErr = errors.New("its agent does not run the component proxy")
 		cfg.Commit = conn.Commit
@@ -122,7 +122,7 @@ func New(cfg Config) (*Applier, error) {
 		}
 		a.families[family] = state
 
-		exists, _, _ := state.checkTable() // the first Program reports any error
+		exists, _, _ := state.checkTable() // an error here is reported later, by Program
 		anyTableExists = anyTableExists || exists
 		if a.unsupportedErr == nil {
 			a.unsupportedErr = CheckKernelSupport(conn, family)
@@ -161,8 +161,8 @@ func (a *Applier) Reset() {
 	}
 }
 
-// Run blocks until ctx is canceled, and then stops the Applier from changing the rules. They are left to the next
-// process, because this one no longer receives heartbeats.
+// Run blocks until ctx is canceled, and then freezes the nftables rules for the next process. This process no longer
+// receives heartbeats, so it could not plan correct changes.
 func (a *Applier) Run(ctx context.Context) error {
 	<-ctx.Done()
 
@@ -185,7 +185,8 @@ func (a *Applier) Program(_ context.Context, next *model.Snapshot) (map[model.Se
 	isFirstPlan := a.snapshot == nil
 	a.planChanges(next)
 	if isFirstPlan {
-		// Only now can the EgressPath tell whether the rules that it inherited are still needed.
+		// The ports that use DSR are now known, so the EgressPath can remove a previous process's rules if no port needs
+		// them.
 		a.cfg.Path.RequestCheck()
 	}
 
@@ -217,20 +218,20 @@ func (a *Applier) programFamily(family nfnl.Family) error {
 	return err
 }
 
-// Reap does nothing, because the rules of a removed port no longer lead to any endpoint.
+// Reap implements apply.Programmer. DSR has nothing to clean up after a port is removed.
 func (a *Applier) Reap(context.Context, *model.Snapshot) error { return nil }
 
-// shouldKeepInheritedRules reports whether the previous process's rules must stay in place. They are better than a new
-// plan until this process has had time to receive the other nodes' heartbeats.
+// shouldKeepInheritedRules reports whether the previous process's rules must stay in place for now. A new plan would
+// leave out the nodes whose heartbeats this process has not received yet.
 func (a *Applier) shouldKeepInheritedRules(next *model.Snapshot) bool {
-	// The previous process shares the heartbeat port until it stops. A nil channel records that it has stopped.
+	// The previous process receives some of the heartbeats until it stops. Once it has, set PredecessorDone to nil.
 	select {
 	case <-a.cfg.PredecessorDone:
 		a.cfg.PredecessorDone = nil
 	default:
 	}
 
-	// The warm-up starts once this process receives the heartbeats alone, and a snapshot lists peers.
+	// Start the warm-up when the previous process is gone, and the snapshot contains heartbeat states.
 	if a.cfg.PredecessorDone == nil && a.warmupStartedAt.IsZero() && len(next.Peers) > 0 {
 		a.warmupStartedAt = time.Now()
 	}
@@ -264,7 +265,7 @@ func (a *Applier) planChanges(next *model.Snapshot) {
 	changed := map[netip.Addr]bool{}
 	a.plan.Diff(oldPlan, func(addr netip.Addr, _, _ *announce.Announcement) { changed[addr] = true })
 
-	// A change of nodes, interfaces or obstacles can affect every address.
+	// A change of nodes, interfaces, firewalls or qdiscs can affect every address.
 	obstacles := a.cfg.Path.Obstacles()
 	if a.plan.NodesChanged() || a.linksChanged || obstacles != a.obstacles {
 		a.obstacles = obstacles
@@ -282,10 +283,10 @@ func (a *Applier) planChanges(next *model.Snapshot) {
 	a.linksChanged = false
 }
 
-// planAddress replans one address, and adds the ports that have changed to family.pending. hopsByMembers lets ports
-// with the same members share a hopTable within one call of planChanges.
+// planAddress replans one address, and queues its changed ports in family.pendingChanges. hopsByMembers caches the hop
+// tables, so that ports with the same members share one.
 func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMembers map[string]*hopTable) {
-	// Mark all old ports for removal. The ports that remain are unmarked or overwritten below.
+	// Queue the removal of all old ports. The loop below cancels the removal of each port that still uses DSR.
 	old := a.addresses[addr]
 	for _, port := range old.ports {
 		family.pendingChanges[port.AddrPort] = nil
@@ -321,8 +322,8 @@ func (a *Applier) planAddress(family *familyState, addr netip.Addr, hopsByMember
 	a.addresses[addr] = state
 }
 
-// selectPorts determines which ports of an address can use DSR on this node, and the first obstacle for those that
-// cannot. It leaves the hops of the result unset.
+// selectPorts returns the state of an address without its hop tables: the ports that can use DSR on this node, and why
+// any others cannot.
 func (a *Applier) selectPorts(family *familyState, announcement *announce.Announcement) addressState {
 	state := addressState{fallbackReason: a.findFallbackReason(family, announcement)}
 	if state.fallbackReason != "" {
@@ -334,7 +335,7 @@ func (a *Applier) selectPorts(family *familyState, announcement *announce.Announ
 			state.portsToProbe = append(state.portsToProbe, frontend.Addr)
 		}
 	}
-	a.cfg.Path.RequestCheck() // makes the EgressPath probe the wanted ports, if it is idle
+	a.cfg.Path.RequestCheck() // have the firewall probed for these ports
 
 	// Leave out the ports whose packets the node's firewall or qdisc would drop.
 	state.fallbackReason = a.obstacles.NodeWide
@@ -352,7 +353,8 @@ func (a *Applier) selectPorts(family *familyState, announcement *announce.Announ
 	return state
 }
 
-// portsToProbe returns the ports for which the EgressPath must check that packets can leave the node.
+// portsToProbe returns the ports that want DSR. The EgressPath checks that the firewall lets their packets leave the
+// node.
 func (a *Applier) portsToProbe() []netip.AddrPort {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -405,16 +407,17 @@ func (a *Applier) DetectDrift(context.Context) (differs bool, err error) {
 	if a.stopped {
 		return false, nil
 	}
-	// Without a plan, Program only needs to run to replace inherited rules, or to retry after an error.
+	// There is no plan yet, or no Service uses DSR. Program must then run only to replace a previous process's rules, or
+	// to retry after an error.
 	if a.plan == nil {
 		return a.hasInheritedRules || a.programErr != nil, nil
 	}
 
 	a.refreshLinks()
-	// A nil state.installed means that the kernel's state is unknown, so that Program must read and repair it.
+	// If a table is damaged, forget its installed ports. That makes the next Program read the kernel and repair the table.
 	for _, state := range a.families {
 		if len(state.installedPorts) > 0 {
-			_, intact, _ := state.checkTable() // the next Program reports any error
+			_, intact, _ := state.checkTable() // an error here is reported later, by Program
 			if !intact {
 				state.installedPorts = nil
 			}

@@ -39,9 +39,9 @@ func (f *familyState) setLinks(links []lan.Link) (changed bool) {
 	return true
 }
 
-// linkFallbackReason explains why the node's interfaces rule out DSR for an address, or returns "" if they do not. Packets
-// are passed to the addresses of the Nodes. If these are on a different interface than the client, reverse path
-// filtering would drop the packets.
+// linkFallbackReason explains why the node's interfaces rule out DSR for an address, or returns "" if they do not. DSR
+// forwards packets over the interface that has the Node's address. If clients are on another interface, the receiving
+// node's reverse path filter would drop these packets.
 func (f *familyState) linkFallbackReason(a *announce.Announcement) string {
 	if f.linkName == "" {
 		return fmt.Sprintf("its address %s is on no Ethernet interface", f.nodeAddr)
@@ -50,7 +50,7 @@ func (f *familyState) linkFallbackReason(a *announce.Announcement) string {
 		return ""
 	}
 
-	// The address is outside the subnets of the Node's interface. That is an obstacle only if it is announced elsewhere.
+	// The address is outside the subnets of the Node's interface. DSR still works, unless another interface announces it.
 	inOtherSubnet := model.PrefixesContain(lan.Networks(f.links), a.Addr)
 	linkNotAllowed := a.Interfaces != nil && !slices.Contains(a.Interfaces, f.linkName)
 	if inOtherSubnet || linkNotAllowed {

@@ -17,27 +17,28 @@ import (
 
 const tableName = "minato-direct"
 
-// Names of the nftables sets and maps. The comments give their keys and values.
+// Names of the nftables sets and maps. "address . port" is a concatenated key, as in nft syntax.
 const (
-	portsSet           = "ports"     // address . port, for every DSR port
-	recentlyChangedSet = "unsettled" // address . port, if the bucket orders have changed within announce.ConvergencePeriod
-	firstNodeMap       = "first"     // address . port . bucket -> the bucket's first node, unless it is this node
-	nextNodeMap        = "next"      // address . port . bucket -> the node after this one in the bucket's order
+	portsSet           = "ports"     // the address . port of every DSR port
+	recentlyChangedSet = "unsettled" // the address . port of the DSR ports whose members have just changed
+	firstNodeMap       = "first"     // address . port . bucket -> the first node to try, unless that is this node
+	nextNodeMap        = "next"      // address . port . bucket -> the node to try after this one
 )
 
-// A packet that has been passed on has a TTL of the binary form 101N HHHH, where N is noResetBit and H counts down the
-// hops; see pass.TTLMark. Agents of all releases must agree on this format.
+// DSR stores its state in the TTL of a forwarded packet, as the bits 101N HHHH: 101 is pass.DSRMark, N is noResetBit,
+// and HHHH is a hop count that each forwarding decrements. Agents of all releases must agree on this format.
 const (
-	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
-	// of being answered with a reset.
+	// noResetBit means that the packet's connection may exist even if no node finds it in conntrack. The packet is then
+	// dropped instead of being answered with a TCP reset.
 	noResetBit   = 0b0001_0000
 	hopCountMask = 0b0000_1111
-	// initialHopCount is the value of H on the node that received the packet from the client.
+	// initialHopCount is the hop count on the node that received the packet from the client.
 	initialHopCount = hopCountMask
-	// hopsLeftBit is the highest bit of H. It stays set until the packet has visited the maximum number of nodes.
+	// hopsLeftBit is the highest bit of the hop count. It is cleared once the packet has visited the maximum number of
+	// nodes.
 	hopsLeftBit = announce.MaxNodesPerBucket
-	// hopCountForReturn is the value of H for the hop back to the first node. That hop decrements H to 3, by which the first node
-	// recognizes the packet.
+	// hopCountForReturn is set when no node knows a packet, and the packet is sent back to the first node to be reset. It
+	// arrives with hop count 3, which no other packet has.
 	hopCountForReturn = 0b0000_0100
 )
 
@@ -60,9 +61,9 @@ type packetKind struct {
 // packetKinds returns the two kinds of packets that DSR handles: TCP segments, and ICMP errors about a TCP reply, such
 // as "packet too big".
 func (r ruleset) packetKinds() []packetKind {
-	const quoteOffset = 8 // where an ICMP error quotes the headers of the reply
+	const quoteOffset = 8 // the offset in an ICMP error at which the original packet starts
 
-	// The offsets lead to the protocol field of the quoted IP header, and to the TCP ports that follow that header.
+	// An ICMP error contains the start of the packet that caused it. Locate that packet's IP protocol and TCP ports.
 	icmpProtocol := uint8(unix.IPPROTO_ICMP)
 	icmpType := byte(3) // destination unreachable, which includes "fragmentation needed"
 	protocolOffset := uint32(quoteOffset + 9)
@@ -83,7 +84,8 @@ func (r ruleset) packetKinds() []packetKind {
 		loadClientAddr:    header.LoadSource,
 		canBeSYN:          true,
 	}
-	// The quoted packet is a reply, so its source port is the Service's, and its destination is the client.
+	// The packet inside the ICMP error is a reply from the Service: its source port is the Service port, and its
+	// destination is the client.
 	icmpErrors := packetKind{
 		chain: "errors",
 		match: append(nfnl.MatchProtocol(icmpProtocol),
@@ -101,7 +103,7 @@ func (r ruleset) packetKinds() []packetKind {
 	return []packetKind{segments, icmpErrors}
 }
 
-// nodeRegister receives the node address from a map lookup. It lies beyond the registers that hold the lookup key.
+// nodeRegister is the nftables register for the result of a map lookup. It does not overlap the lookup key's registers.
 var nodeRegister = nfnl.R(10)
 
 // loadFrontend returns expressions that load the Service's address and port into the first registers.
@@ -113,12 +115,12 @@ func (r ruleset) loadFrontend(kind packetKind) []nfnl.Expr {
 	}
 }
 
-// passToNode returns expressions that look up the packet's bucket in the named map, apply edit to the packet, and send
-// it to the node that was found. If the map has no node for the bucket, evaluation continues with the next rule.
+// passToNode returns expressions that forward a packet to the node that the named map lists for the packet's bucket.
+// The edit expressions modify the packet first. If the map has no such entry, the packet continues with the next rule.
 func (r ruleset) passToNode(kind packetKind, mapName string, edit ...nfnl.Expr) []nfnl.Expr {
 	header := r.family.Header()
-	// The lookup key is address . port . bucket. The client's address and port are loaded where the bucket belongs, and
-	// are then replaced by their hash.
+	// The lookup key is address . port . bucket, where the bucket is a hash of the client's address and port. Load these
+	// two into the bucket's register, and hash them in place.
 	bucketReg := nfnl.R(header.Words + 1)
 	lookUpNode := []nfnl.Expr{
 		kind.loadClientAddr(bucketReg),
@@ -126,7 +128,7 @@ func (r ruleset) passToNode(kind packetKind, mapName string, edit ...nfnl.Expr) 
 		nfnl.Hash(bucketReg, header.AddrLen+4, announce.NumBuckets),
 		nfnl.LookupMap(mapName, nfnl.R(0), nodeRegister),
 	}
-	// nftables sends a copy to the node, so the original is dropped.
+	// The dup statement forwards a copy of the packet, so the original must be dropped.
 	sendCopy := []nfnl.Expr{nfnl.Duplicate(nodeRegister)}
 	return slices.Concat(r.loadFrontend(kind), lookUpNode, edit, sendCopy, countedVerdict(nfnl.Drop))
 }
@@ -136,7 +138,8 @@ func countedVerdict(code nfnl.VerdictCode) []nfnl.Expr {
 	return []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: code})}
 }
 
-// buildRules returns all rules of the table. A packet that they accept is translated as for traffic policy Local.
+// buildRules returns all rules of the table. A packet that they accept goes to a local endpoint, as with traffic policy
+// Local.
 func (r ruleset) buildRules() []nfnl.Rule {
 	var rules []nfnl.Rule
 	for _, kind := range r.packetKinds() {
@@ -145,9 +148,8 @@ func (r ruleset) buildRules() []nfnl.Rule {
 	return rules
 }
 
-// rulesForKind returns the prerouting rule that selects one kind of packet, and the rules of the chain that handles it.
-// A packet that conntrack does not know is passed from node to node until one knows it. Its TTL counts these hops, and
-// has a bit that forbids a reset if no node knows it.
+// rulesForKind returns the rules for one kind of packet. They forward a packet that is not in conntrack from node to
+// node, until a node finds its connection. The packet's TTL counts the hops.
 func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(chain, comment string, exprs ...[]nfnl.Expr) {
@@ -185,13 +187,14 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 		add(chain, "new, for this node", isSYN, countedVerdict(nfnl.Accept))
 	}
 
-	// Accept a packet that the last rule has sent back from another node. Start counting hops for a client's packet.
+	// Accept a packet that no node knows and that was sent back here, so that a local endpoint resets the connection. For
+	// a packet that comes directly from the client, initialize the hop count.
 	hasReturned := ttl.Compare(mark.Mask|hopsLeftBit|hopCountForReturn, nfnl.Equal, mark.Bits)
 	add(chain, "returned to be reset", hasReturned, countedVerdict(nfnl.Accept))
 	add(chain, "from the client", fromClient, startHops)
 
-	// Forbid a reset if the connection may exist after all: an invalid packet may merely be outside the TCP window, and
-	// nodes may skip each other while their bucket orders differ.
+	// In two cases, a connection may exist although no node finds it, and so must not be reset. Conntrack treats a packet
+	// outside the TCP window as invalid. And after a change of members, nodes may disagree on the order and skip a node.
 	forbidReset := ttl.SetBits(noResetBit, noResetBit)
 	add(chain, "maybe only outside the window", inCtState(nfnl.CtStateInvalid), forbidReset)
 	add(chain, "nodes may disagree", inSet(recentlyChangedSet), forbidReset)
@@ -202,8 +205,8 @@ func (r ruleset) rulesForKind(kind packetKind) []nfnl.Rule {
 	add(chain, "to the first node", notPassedYet, r.passToNode(kind, firstNodeMap))
 	add(chain, "to the next node", hasHopsLeft, r.passToNode(kind, nextNodeMap))
 
-	// No node knows the packet. Unless a reset is forbidden, return it to the first node, which enforces the source
-	// ranges and has an endpoint to send the reset.
+	// No node knows the connection. Drop the packet if a reset is forbidden. Otherwise send it back to the bucket's first
+	// node, which checks loadBalancerSourceRanges and has an endpoint that answers with a reset.
 	resetForbidden := ttl.Compare(noResetBit, nfnl.NotEqual, 0)
 	add(chain, "not found, in doubt", resetForbidden, countedVerdict(nfnl.Drop))
 	add(chain, "not found", r.passToNode(kind, firstNodeMap, ttl.Set(mark.Bits|hopCountForReturn)...))
@@ -242,7 +245,7 @@ func (r ruleset) createTable(b *nfnl.Batch) {
 	}
 	b.AddSet(set)
 
-	// The set of unsettled ports has the same keys, but its elements expire.
+	// The set of recently changed ports has the same keys, but its elements expire.
 	set.Name = recentlyChangedSet
 	set.Flags = nfnl.Timeout
 	set.DefaultTimeoutMS = uint64(announce.ConvergencePeriod.Milliseconds())

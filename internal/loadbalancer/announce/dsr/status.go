@@ -12,8 +12,8 @@ import (
 	"minato/internal/model"
 )
 
-// findFallbackReason explains why the node serves an address with plain traffic policy Local instead of DSR. It returns "" if
-// DSR is possible. It does not check the node's firewall and qdiscs; pass.EgressPath does that.
+// findFallbackReason explains why the node cannot use DSR for an address, or returns "" if it can. The node's firewall
+// and qdiscs are checked separately, by pass.EgressPath.
 func (a *Applier) findFallbackReason(family *familyState, announcement *announce.Announcement) string {
 	switch {
 	case announcement.UsesBGP() && !announcement.UsesLayer2():
@@ -28,8 +28,8 @@ func (a *Applier) findFallbackReason(family *familyState, announcement *announce
 	return family.linkFallbackReason(announcement)
 }
 
-// warnIfDegraded records an Event if DSR cannot use all pods of an address for a permanent reason. The Event is skipped
-// if its text equals lastWarning. It returns the current text, or "" if this node has nothing to report.
+// warnIfDegraded records a Kubernetes Event if DSR permanently cannot reach some pods of an address. It returns the
+// warning, or "" if there is none. A warning that equals lastWarning is not recorded again.
 func (a *Applier) warnIfDegraded(announcement *announce.Announcement, state addressState, lastWarning string) string {
 	if !a.shouldRecordEvents(announcement) {
 		return ""
@@ -46,9 +46,9 @@ func (a *Applier) warnIfDegraded(announcement *announce.Announcement, state addr
 	return warning
 }
 
-// shouldRecordEvents reports whether this node is responsible for the Events about an address. That is normally the
-// announcing node. If the address is not meant to be announced on the LAN, every node that may become the leader is
-// responsible. Missing endpoints are not reported.
+// shouldRecordEvents reports whether this node records the Events about an address. Normally the announcing node does.
+// An address that is not announced on the LAN has no such node, so the candidates for leader election record them,
+// unless the address merely has no endpoints.
 func (a *Applier) shouldRecordEvents(announcement *announce.Announcement) bool {
 	if announcement.Node == a.cfg.Node.Name {
 		return true
@@ -59,8 +59,8 @@ func (a *Applier) shouldRecordEvents(announcement *announce.Announcement) bool {
 	return a.snapshot.IsLeaderCandidate(a.cfg.Node.Name)
 }
 
-// formatWarning describes the obstacle of an address, or else the nodes whose pods DSR cannot reach. It returns "" if
-// there is neither.
+// formatWarning explains why an address does not use DSR, or else lists the nodes whose pods DSR cannot reach. It
+// returns "" if there is no problem.
 func (a *Applier) formatWarning(addr netip.Addr, state addressState) string {
 	self := a.cfg.Node.Name
 	if state.fallbackReason != "" {
@@ -132,7 +132,7 @@ func (a *Applier) Diff() (lines []string, err error) {
 			}
 			delete(actual, port)
 		}
-		// The planned ports have been deleted from actual, so those that remain are unwanted.
+		// Any ports that remain in actual are not in the plan.
 		for port := range actual {
 			reportDrift(port, "the kernel has it, but no Service asks for it")
 		}

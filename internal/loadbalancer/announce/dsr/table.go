@@ -18,17 +18,17 @@ import (
 // hopMaps names the two nftables maps that lead from a bucket to a node.
 var hopMaps = [...]string{firstNodeMap, nextNodeMap}
 
-// hopTable tells a node where to pass the packets of one port. For each bucket, it holds the address of the first node
-// (index 0) and of the next node (index 1). The zero address means that there is none. A hopTable is immutable.
+// hopTable tells this node where to forward the packets of one port. For each bucket, index 0 has the first node to
+// try, and index 1 the node to try after this one. A zero address means no entry. A hopTable is immutable.
 type hopTable [len(hopMaps)][announce.NumBuckets]netip.Addr
 
-// newHopTable computes the part of the bucket orders that one node needs: the first node of each bucket, and the node
-// that follows this one.
+// newHopTable extracts from announce.BucketOrders what the given node needs: for each bucket, the first node, and the
+// node that follows the given one.
 func newHopTable(members []announce.DSRMember, node string) *hopTable {
 	var hops hopTable
 	first, next := &hops[0], &hops[1]
 	for bucket, order := range announce.BucketOrders(members) {
-		// position is this node's place in the order, or -1 if it has none. The first node needs no entry for itself.
+		// position is -1 if the node is not in the order. If the node is first, it does not forward to itself.
 		position := slices.IndexFunc(order, func(i int) bool { return members[i].Node == node })
 		if position != 0 && len(order) > 0 {
 			first[bucket] = members[order[0]].Addr
@@ -70,8 +70,8 @@ func (t *table) checkTable() (exists, intact bool, err error) {
 	return true, intact, err
 }
 
-// readPorts reads the DSR ports and their hops from the kernel. It returns no ports if the table's rules are outdated,
-// or if the table has hops for a port that it does not list.
+// readPorts reads the DSR ports and their hop tables from the kernel. It returns no ports if the kernel's table is
+// outdated or inconsistent.
 func (t *table) readPorts() (ports hopsByPort, exists bool, err error) {
 	ports = hopsByPort{}
 	exists, intact, err := t.checkTable()
@@ -87,7 +87,7 @@ func (t *table) readPorts() (ports hopsByPort, exists bool, err error) {
 		readErr := t.forEachElement(set, func(port netip.AddrPort, element nfnl.Element) {
 			bucket := binary.NativeEndian.Uint32(element.Key[bucketOffset:])
 			if ports[port] == nil || bucket >= announce.NumBuckets {
-				clear(ports) // the table is inconsistent; without ports, the caller recreates it
+				clear(ports) // the table is inconsistent; reporting it as empty makes the caller recreate it
 				return
 			}
 			ports[port][i][bucket], _ = netip.AddrFromSlice(element.Data)
@@ -110,9 +110,9 @@ func (t *table) forEachElement(set string, visit func(netip.AddrPort, nfnl.Eleme
 	})
 }
 
-// syncPorts reads the kernel's table and updates it to contain exactly the wanted ports. It reuses the previous
-// process's table if possible: a packet that arrives while a table is being replaced may miss both versions, and would
-// get a reset.
+// syncPorts reads the kernel's table and updates it to contain exactly the wanted ports. It updates an existing table
+// in place, because a packet that arrives while a table is being replaced may match neither version, and its connection
+// would be reset.
 func (t *table) syncPorts(want hopsByPort) error {
 	installed, exists, err := t.readPorts()
 	if err != nil {
@@ -132,9 +132,9 @@ func (t *table) syncPorts(want hopsByPort) error {
 	return t.applyChanges(changes)
 }
 
-// applyChanges writes the changed ports to the kernel and marks them as unsettled. For a few seconds, unknown packets
-// to these ports are then dropped instead of reset, because other nodes may still use the old bucket orders. Callers
-// must therefore include every port whose members have changed, even if this node's hops are the same.
+// applyChanges writes the changed ports to the kernel, and marks them as recently changed. For a few seconds, packets
+// of unknown connections to these ports are then dropped instead of reset, because other nodes may not have applied the
+// change yet. So changes must include every port whose members have changed, even if this node's hop table has not.
 func (t *table) applyChanges(changes hopsByPort) (err error) {
 	if len(changes) == 0 {
 		return nil
@@ -151,8 +151,8 @@ func (t *table) applyChanges(changes hopsByPort) (err error) {
 
 	var markedAt time.Time
 	for len(remaining) > 0 {
-		// Mark the ports as unsettled first, because a lookup may miss an element that is being replaced. Renew the marks
-		// regularly, so that they do not expire during a long update.
+		// Mark the ports as recently changed before writing them: a packet may miss a map element that is being replaced, and
+		// must not cause a reset. Renew the marks every second, so that they do not expire during a long update.
 		if time.Since(markedAt) > time.Second {
 			if err := t.commit(t.markChangedBatch(remaining)); err != nil {
 				return err
@@ -173,8 +173,8 @@ func (t *table) applyChanges(changes hopsByPort) (err error) {
 	return t.deleteIfEmpty()
 }
 
-// markChangedBatch returns a transaction that adds the ports to the table and marks them as unsettled. If the table has
-// no ports yet, the transaction recreates it first.
+// markChangedBatch returns a transaction that adds the ports to the table and marks them as recently changed. If the
+// table has no ports yet, the transaction recreates it first.
 func (t *table) markChangedBatch(ports []netip.AddrPort) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	if len(t.installedPorts) == 0 {
