@@ -12,31 +12,30 @@ import (
 	"minato/internal/model"
 )
 
-// maxAnnouncerHistory is the maximum number of nodes that are tried for a connection, including the current announcer. The TTL
-// has no room for more hops.
+// maxAnnouncerHistory is the maximum number of nodes that are tried for a connection, including the current announcer.
+// The hop count in the packet's TTL has too few bits for more.
 const maxAnnouncerHistory = 4
 
 // movedAddress is the state of a load balancer address that has moved between nodes.
 type movedAddress struct {
 	history          announcerHistory
-	guessedAnnouncer string           // a node in history that was guessed, and never observed as the announcer
-	relayOrder       []string         // the result of history.relayOrder
-	convergedAt      time.Time        // when all nodes are expected to agree on order
-	tcpPorts         []netip.AddrPort // nil unless history has at least two nodes
+	guessedAnnouncer string           // the node that guessLastAnnouncer has added to history, if any
+	relayOrder       []string         // the nodes of history, in the order in which packets are relayed
+	convergedAt      time.Time        // when all nodes are expected to have computed the same relayOrder
+	tcpPorts         []netip.AddrPort // the address's TCP ports; nil if there is no earlier announcer
 }
 
 // updateHistory records the current announcer, and removes the nodes that can no longer hold connections. expiredNodes
 // lists the nodes that have missed heartbeats for too long.
 func (m *movedAddress) updateHistory(snapshot *model.Snapshot, announcement *announce.Announcement,
 	expiredNodes []string) {
-	// Once the guessed node really announces the address, it is no longer a guess.
 	if announcement.Node == m.guessedAnnouncer {
 		m.guessedAnnouncer = ""
 	}
 
 	m.history = slices.DeleteFunc(m.history, func(name string) bool {
-		// If the guess was wrong, the node may have no rules to return a packet. It then needs an endpoint of its own to
-		// reset the connection.
+		// Remove a guessed announcer that has no endpoint. If the guess is wrong, that node may lack the relay rules that
+		// send a packet back, and without an endpoint it could not reset the connection either.
 		if name == m.guessedAnnouncer && !announcement.HasEndpointForNode(name) {
 			return true
 		}
@@ -51,11 +50,12 @@ func (m *movedAddress) updateHistory(snapshot *model.Snapshot, announcement *ann
 	}
 }
 
-// announcerHistory lists the nodes that have announced an address, most recent first. Each node builds its own history from the
-// moves that it observes, so a node that has rebooted does not know the older announcers.
+// announcerHistory lists the nodes that have announced an address, most recent first. Each node records the moves that
+// it observes itself, so a node that has rebooted does not know the older announcers.
 type announcerHistory []string
 
-// withAnnouncer returns the history with announcer moved to the front, truncated to maxAnnouncerHistory. It may modify h.
+// withAnnouncer returns the history with announcer moved to the front, and at most maxAnnouncerHistory nodes. It may
+// modify h.
 func (h announcerHistory) withAnnouncer(announcer string) announcerHistory {
 	earlier := slices.DeleteFunc(h, func(node string) bool { return node == announcer })
 	earlier = earlier[:min(len(earlier), maxAnnouncerHistory-1)]
@@ -63,8 +63,8 @@ func (h announcerHistory) withAnnouncer(announcer string) announcerHistory {
 }
 
 // relayOrder returns the nodes in the order in which they are tried for a connection. The current announcer stays
-// first. Nodes that may have missed a move come later. Suspect nodes come last, because packets would not reach the
-// nodes behind a dead one.
+// first. Nodes whose agent is not healthy come later, because their relay rules may be outdated. Nodes that may be dead
+// come last, because a dead node would not relay packets to the nodes after it.
 func (h announcerHistory) relayOrder(peers []model.Peer, suspects suspectNodes) []string {
 	penalty := func(node string) int {
 		if _, isSuspect := suspects[node]; isSuspect {
@@ -118,11 +118,12 @@ func historyFromElements(elements []element, self string, nodesByAddr map[netip.
 	return stored
 }
 
-// suspectNodes maps each other node that may be dead to the time when it became suspect.
+// suspectNodes lists the other nodes that may be dead, each with the time when this was first noticed.
 type suspectNodes map[string]time.Time
 
-// recompute returns the nodes that are suspect in the given snapshot. It also returns the nodes in s that have been
-// suspect for model.StallGracePeriod or longer. These may have rebooted, even if their heartbeats have resumed.
+// recompute returns the nodes that may be dead according to the snapshot. expired lists the nodes of s that have been
+// suspect for at least model.StallGracePeriod. These may have rebooted and lost their connections, even if they send
+// heartbeats again.
 func (s suspectNodes) recompute(snapshot *model.Snapshot, self string,
 	now time.Time) (suspects suspectNodes, expired []string) {
 	for node, since := range s {
@@ -147,7 +148,8 @@ func (s suspectNodes) recompute(snapshot *model.Snapshot, self string,
 		}
 	}
 
-	// If heartbeats work, a node that is not Ready and has never sent one must have died before this process started.
+	// A node that died before this process started has never sent it a heartbeat. Recognize such a node by its NotReady
+	// condition, provided that heartbeats arrive from other nodes.
 	if len(snapshot.Peers) > 1 {
 		for node := range snapshot.Nodes() {
 			if !node.Ready && !isPeer[node.Name] {
@@ -158,9 +160,9 @@ func (s suspectNodes) recompute(snapshot *model.Snapshot, self string,
 	return suspects, expired
 }
 
-// convergencePeriod returns how long nodes may disagree about a new relay order. The period is short if the order ends
-// with a node that may be dead. All nodes notice such a failure at about the same time, and the node's clients should
-// not wait longer than their drain timeout.
+// convergencePeriod returns how long all nodes are given to arrive at a new relay order. No connection is reset during
+// this time. It is short if the order contains a node that may be dead: all nodes notice a failure at about the same
+// time, and the reset should not reach that node's clients later than the Service's drain timeout.
 func (s suspectNodes) convergencePeriod(order []string) time.Duration {
 	lastNode := order[len(order)-1]
 	if _, isSuspect := s[lastNode]; isSuspect {

@@ -59,7 +59,7 @@ type Config struct {
 	// pods.
 	Addr netip.Addr
 	Path *pass.EgressPath
-	// HasPredecessor is true if this process takes over from a running one, so the node has not missed any address move.
+	// HasPredecessor is true if this process replaces a running agent. The node has then observed every address move.
 	HasPredecessor bool
 	Warn           func(services []model.ServiceName, text string) // records an Event; must not block
 	Log            *slog.Logger
@@ -75,7 +75,7 @@ type Relay struct {
 	plan               *announce.Plan
 	movedAddrs         map[netip.Addr]*movedAddress
 	suspectNodes       suspectNodes
-	obstacles          *pass.Obstacles // the result of cfg.Path.Obstacles at the time of the last snapshot
+	obstacles          *pass.Obstacles // the firewall and qdisc problems that the last plan was based on
 	hasInheritedTables bool            // no snapshot has been planned yet, so the tables are the previous process's
 }
 
@@ -122,9 +122,9 @@ func (r *Relay) relayedPorts() []netip.AddrPort {
 	return ports
 }
 
-// Withdraw updates the relay rules for a snapshot. It runs before the dataplane removes an endpoint, and before any
-// address is announced. It never returns an error: a failure only breaks connections whose address moves, which is no
-// reason to delay other changes.
+// Withdraw updates the relay rules for a snapshot. This happens in the withdraw phase, so that the rules are ready
+// before an endpoint is removed or an address is announced. It never returns an error: a failure affects only the
+// connections to moved addresses, and must not delay other changes.
 func (r *Relay) Withdraw(_ context.Context, next *model.Snapshot) error {
 	if next.LoadBalancing == nil {
 		return nil // no address can be announced yet
@@ -150,10 +150,10 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 
 	plan := r.plan.Next(next)
 	obstacles := r.cfg.Path.Obstacles()
-	// On the first snapshot without a predecessor, addresses may have moved while no agent on this node was watching.
+	// If no agent was running before this process, addresses may have moved without this node noticing.
 	coldStart := r.hasInheritedTables && !r.cfg.HasPredecessor
 
-	// Start a history for each address that moves for the first time, and collect the changed addresses that have one.
+	// Collect the changed addresses that have ever moved. An address that moves for the first time gets a history.
 	changed := map[netip.Addr]bool{}
 	plan.Diff(r.plan, func(addr netip.Addr, old, current *announce.Announcement) {
 		hasMoved := old != nil && current != nil && old.Node != "" && old.Node != current.Node
@@ -168,7 +168,7 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 		}
 	})
 
-	// A change of nodes or obstacles can affect every moved address.
+	// A change of nodes, firewalls or qdiscs can affect every moved address.
 	var expiredNodes []string
 	if plan.NodesChanged() || obstacles != r.obstacles {
 		r.suspectNodes, expiredNodes = r.suspectNodes.recompute(next, r.cfg.Node, r.now())
@@ -182,13 +182,13 @@ func (r *Relay) planChanges(next *model.Snapshot) {
 		r.planAddress(next, addr, plan.Lookup(addr), expiredNodes)
 	}
 
-	// Store the plan last, so that the next call repeats the work after a panic.
+	// Store the plan last: if the code above panics, the next call then sees the same changes again.
 	r.plan = plan
 	r.hasInheritedTables = false
 }
 
-// guessLastAnnouncer guesses which node announced an address while this node was down or not yet in the cluster. That
-// was probably the runner-up of the election, so it adds the runner-up to the address's history.
+// guessLastAnnouncer adds to an address's history the node that probably announced it while this node was down or not
+// yet in the cluster. That is the node that comes second in the election.
 func (r *Relay) guessLastAnnouncer(announcement *announce.Announcement) {
 	runnerUp := announcement.RunnerUp()
 	if runnerUp == "" {
@@ -254,7 +254,7 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	}
 	r.cfg.Path.RequestCheck()
 
-	// After the order changes, the other nodes need some time to arrive at the same order.
+	// After a change of the order, give the other nodes time to compute the same order before any connection is reset.
 	order := moved.history.relayOrder(snapshot.Peers, r.suspectNodes)
 	if !slices.Equal(order, moved.relayOrder) {
 		moved.relayOrder = order
@@ -274,8 +274,8 @@ func (r *Relay) planAddress(snapshot *model.Snapshot, addr netip.Addr, announcem
 	}
 }
 
-// findObstacle returns the first obstacle for the TCP ports of an address, and whether any traffic can still be
-// relayed.
+// findObstacle explains why the node's firewall or qdisc drops relayed packets to any of the ports, or returns "".
+// canRelay is false if they block all relayed traffic.
 func (r *Relay) findObstacle(ports []netip.AddrPort) (obstacle string, canRelay bool) {
 	if r.obstacles.NodeWide != "" {
 		return r.obstacles.NodeWide, false
@@ -297,21 +297,23 @@ func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *annou
 	self := r.cfg.Node
 	announcer, earlier := moved.relayOrder[0], moved.relayOrder[1:]
 
-	// Enable relaying for the address. Every node but the announcer also needs to know where to return unknown packets.
+	// Enable relaying for the address. A packet whose connection no node knows is sent back to the announcer, so all other
+	// nodes need the announcer's address.
 	elements := []element{{setName: movedAddrsSet}, {setName: recentlyChangedSet, expiresAt: moved.convergedAt}}
 	if announcer != self {
 		elements = append(elements, element{setName: returnNodeMap, nodeAddr: nodeAddr(announcer)})
 	}
 
-	// An earlier announcer that can no longer forward relays new UDP flows to the current announcer.
+	// If this node used to announce the address and can no longer serve it, it relays new UDP flows to the current
+	// announcer.
 	_, announcerIsSuspect := r.suspectNodes[announcer]
 	announcerIsActive := announcement.Node == announcer && !announcerIsSuspect
 	if slices.Contains(earlier, self) && announcerIsActive && !announcement.CanForward(self) {
 		elements = append(elements, element{setName: udpAnnouncerMap, nodeAddr: nodeAddr(announcer)})
 	}
 
-	// TCP segments go to the next earlier announcer, unless this node is the only one. If that node may be dead, the
-	// entries expire on their own.
+	// Relay TCP segments to the next of the earlier announcers, unless that is this node. If the next node may be dead,
+	// use entries that expire in the kernel.
 	next := nextInRing(self, earlier)
 	if next == self {
 		return elements
@@ -322,16 +324,17 @@ func (r *Relay) forwardingElements(snapshot *model.Snapshot, announcement *annou
 	return append(elements, element{setName: nextNodeMap, nodeAddr: nodeAddr(next)})
 }
 
-// nextInRing returns the earlier announcer to which a node relays a packet that it does not know. The earlier
-// announcers form a ring, which the packet follows until it runs out of hops. This way no node is skipped, even if two
-// nodes have seen the moves in a different order.
+// nextInRing returns the earlier announcer to which node relays a packet of an unknown connection. After the last
+// earlier announcer comes the first again, until the packet runs out of hops. So no node is skipped, even if two nodes
+// disagree on the order.
 func nextInRing(node string, earlier []string) string {
-	i := slices.Index(earlier, node) // -1 if node is not in the ring, which selects the first one
+	i := slices.Index(earlier, node) // if node is not listed, i is -1, and the result is earlier[0]
 	return earlier[(i+1)%len(earlier)]
 }
 
-// suspectNodeElements returns the elements that relay to a suspect node until its grace period ends. Each TCP port gets its
-// own element, because the Services of an address may have different drain timeouts.
+// suspectNodeElements returns the map elements that relay to a node that may be dead. They expire when the Service's
+// grace period ends. Each TCP port has its own element, because Services that share an address may have different drain
+// timeouts.
 func suspectNodeElements(announcement *announce.Announcement, node netip.Addr, suspectSince time.Time) []element {
 	var elements []element
 	for svc, frontend := range announcement.Frontends() {
@@ -357,7 +360,7 @@ func (r *Relay) commitChanges() {
 	err := r.cfg.Netns.Do(func() error {
 		link, err := lan.InterfaceByAddr(r.cfg.Addr)
 		if errors.Is(err, lan.ErrNoLink) {
-			// This happens behind NAT, for example. No packet can be relayed, and a retry would not help.
+			// No interface has the node's address, for example behind NAT. Nothing can be relayed, and a retry would not help.
 			r.tables.discardPending()
 			return nil
 		}

@@ -13,20 +13,21 @@ import (
 
 const tableName = "minato-relay"
 
-// Names of the nftables sets and maps. Every key begins with a load balancer address. All but the first two are maps to
-// a node's address.
+// Names of the nftables sets and maps. "address" is a load balancer address, and "->" leads to a node's address.
 const (
 	movedAddrsSet      = "moved"      // the addresses whose packets are relayed
-	recentlyChangedSet = "unsettled"  // the addresses whose order has just changed, so nodes may disagree; elements expire
+	recentlyChangedSet = "unsettled"  // the addresses whose relay order has just changed; elements expire
 	nextNodeMap        = "before"     // address -> the next node to try for a connection
-	suspectNextNodeMap = "stalled"    // address . port -> the next node to try, if that node is suspect; elements expire
-	returnNodeMap      = "last"       // address -> the announcer, whose endpoint resets connections that no node knows
-	udpAnnouncerMap    = "now"        // address -> the announcer, for UDP datagrams that this node cannot serve
-	historyMap         = "announcers" // address . index -> a node in the history; read only by the next process
+	suspectNextNodeMap = "stalled"    // address . port -> the next node to try, if it may be dead; elements expire
+	returnNodeMap      = "last"       // address -> the current announcer, which resets unknown connections
+	udpAnnouncerMap    = "now"        // address -> the current announcer, for UDP that this node cannot serve
+	historyMap         = "announcers" // address . index -> an announcer; stored only for the next process
 )
 
 func allSets() []string {
-	return []string{movedAddrsSet, recentlyChangedSet, nextNodeMap, suspectNextNodeMap, returnNodeMap, udpAnnouncerMap, historyMap}
+	return []string{
+		movedAddrsSet, recentlyChangedSet, nextNodeMap, suspectNextNodeMap, returnNodeMap, udpAnnouncerMap, historyMap,
+	}
 }
 
 // keyHasPortOrIndex reports whether the keys of a set have a port or an index after the address.
@@ -38,21 +39,22 @@ func mapsToNode(set string) bool { return set != movedAddrsSet && set != recentl
 // hasTimeout reports whether the elements of a set expire.
 func hasTimeout(set string) bool { return set == suspectNextNodeMap || set == recentlyChangedSet }
 
-// A relayed packet has a TTL of the binary form 1001 NHHH, where N is noResetBit and H counts down the hops; see
-// pass.TTLMark. Agents of all releases must agree on this format.
+// The relay stores its state in a packet's TTL, as the bits 1001 NHHH: 1001 is pass.RelayMark, N is noResetBit, and HHH
+// is a hop count that each relaying decrements. Agents of all releases must agree on this format.
 const (
-	// noResetBit is set if some node may hold the connection even though none is found. The packet is then dropped instead
-	// of being answered with a reset.
+	// noResetBit means that the packet's connection may exist even if no node finds it in conntrack. The packet is then
+	// dropped instead of being answered with a TCP reset.
 	noResetBit   = 0b1000
 	hopCountMask = 0b0111
-	// initialHopCount is the value of H on the node that received the packet from the client.
+	// initialHopCount is the hop count on the node that received the packet from the client.
 	initialHopCount = hopCountMask
-	// hopsLeftBit is the highest bit of H. It stays set as long as the packet may be relayed to another node.
+	// hopsLeftBit is the highest bit of the hop count. It stays set as long as the packet may be relayed to another node.
 	hopsLeftBit = 0b0100
-	// hopCountForReturn is the value of H for the hop back to the announcer. That hop decrements H, which clears this bit.
+	// hopCountForReturn is set when a packet is sent back to the announcer to be reset. It arrives with hop count 1, which
+	// is too low to be relayed or sent back again.
 	hopCountForReturn = 0b0010
-	// hopsExhaustedMark is the upper bits of a TTL that older agents have decremented past the relay's mark. Such a packet
-	// must not be mistaken for one from a client, or it could loop forever.
+	// hopsExhaustedMark matches the TTLs 136 to 143, which result when agents of older releases keep relaying a packet
+	// that has no hops left. Such a packet would otherwise look as if it came from a client, and could loop forever.
 	hopsExhaustedMark = 0b1000_1000
 )
 
@@ -115,8 +117,8 @@ func lookupExprs(header nfnl.Header, set string) []nfnl.Expr {
 	return append(exprs, nfnl.LookupMap(set, keyRegister, nodeRegister))
 }
 
-// buildRules returns all rules of an IP family's table. They relay a packet that conntrack does not know from node to
-// node, and count these hops in its TTL. A packet that they accept is translated like a new connection.
+// buildRules returns all rules of an IP family's table. They relay a packet that is not in conntrack from node to node,
+// and count the hops in its TTL. The dataplane treats a packet that is not relayed as a new connection.
 func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(chain, comment string, exprs ...[]nfnl.Expr) {
@@ -134,8 +136,7 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	}
 	ttl := pass.TTL{Header: family.Header()}
 
-	// Select the packets that may need to be relayed. With nfnl.Equal, these matches require that none of the given bits
-	// is set.
+	// Select the packets that may need to be relayed. In the next matches, nfnl.Equal means "none of these bits is set".
 	ctState := nfnl.Ct(nfnl.CtState, keyRegister)
 	unknownToConntrack := nfnl.MatchBits(ctState, nfnl.CtStateEstablished|nfnl.CtStateRelated, nfnl.Equal)
 	notSYN := nfnl.MatchTCPFlags(nfnl.SYN, nfnl.Equal)
@@ -150,10 +151,11 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	add("prerouting", "unknown to conntrack",
 		unknownToConntrack, nfnl.MatchProtocol(unix.IPPROTO_UDP), fromLink, lookup(udpAnnouncerMap), gotoChain("datagrams"))
 
-	// Building blocks for the rules below. nftables sends a copy to a node, so the original is dropped.
+	// The dup statement forwards a copy of the packet, so sendToNode drops the original.
 	drop := []nfnl.Expr{nfnl.Counter(), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})}
 	sendToNode := append([]nfnl.Expr{nfnl.Duplicate(nodeRegister)}, drop...)
-	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(pass.RelayMark()), ttl.Set(pass.RelayMark().Bits|initialHopCount))
+	mark := pass.RelayMark()
+	markIfFromClient := slices.Concat(ttl.MatchWithoutMark(mark), ttl.Set(mark.Bits|initialHopCount))
 	hasHopsLeft := ttl.Compare(hopsLeftBit, nfnl.NotEqual, 0)
 	mayReturn := ttl.Compare(hopsLeftBit|hopCountForReturn, nfnl.NotEqual, 0)
 	forbidReset := ttl.SetBits(noResetBit, noResetBit)
@@ -163,17 +165,20 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 	add("segments", "used up by older agents", ttl.Compare(^byte(hopCountMask), nfnl.Equal, hopsExhaustedMark), drop)
 	add("segments", "from the client", markIfFromClient)
 
-	// Forbid a reset if the connection may exist after all, and try the earlier announcers in order.
+	// Forbid a reset if the packet may only be outside the TCP window, or if nodes may still disagree on the relay order.
+	// Then try the earlier announcers in order.
 	isInvalid := nfnl.MatchBits(ctState, nfnl.CtStateInvalid, nfnl.NotEqual)
 	add("segments", "maybe only outside the window", isInvalid, forbidReset)
 	add("segments", "nodes may disagree", lookup(recentlyChangedSet), forbidReset)
 	add("segments", "to the next node", hasHopsLeft, lookup(nextNodeMap), sendToNode)
 	add("segments", "to a node that may be stalled", hasHopsLeft, lookup(suspectNextNodeMap), sendToNode)
 
-	// No node knows the segment. Return it to the announcer to be reset, or drop it if that is forbidden. The announcer
-	// has no entry in returnNodeMap, so only the last rule applies to it.
+	// No node knows the connection. An earlier announcer sends the segment back to the current one to be reset, or drops
+	// it if a reset is forbidden. The third rule does that drop on the current announcer, which has no entry in
+	// returnNodeMap.
 	add("segments", "not found, in doubt", resetForbidden, lookup(returnNodeMap), drop)
-	add("segments", "back to the announcer", mayReturn, lookup(returnNodeMap), ttl.SetBits(hopCountMask, hopCountForReturn), sendToNode)
+	add("segments", "back to the announcer",
+		mayReturn, lookup(returnNodeMap), ttl.SetBits(hopCountMask, hopCountForReturn), sendToNode)
 	add("segments", "back here, in doubt", resetForbidden, ttl.Compare(hopCountMask, nfnl.NotEqual, initialHopCount), drop)
 
 	// Relay UDP datagrams to the current announcer.

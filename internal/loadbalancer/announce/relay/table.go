@@ -11,10 +11,10 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// element is an entry in one of the nftables sets. The load balancer address that begins its key is stored separately.
+// element is an entry in one of the nftables sets or maps, without the load balancer address with which its key starts.
 type element struct {
 	setName     string
-	portOrIndex uint16     // the port or index in the key; see keyHasPortOrIndex
+	portOrIndex uint16     // the second part of the key, if the set has one
 	nodeAddr    netip.Addr // the map value; zero in a plain set
 	expiresAt   time.Time  // zero unless the set's elements expire
 }
@@ -32,14 +32,14 @@ func (e element) toNetlink(addr netip.Addr) nfnl.Element {
 // tables manages the relay's nftables table in each IP family. A family without moved addresses has no table, and so
 // adds no cost per packet.
 //
-// Tables are updated in place: a packet that arrives while a table is being replaced may miss both versions, and would
-// get a reset.
+// Tables are updated in place, because a packet that arrives while a table is being replaced may match neither version,
+// and its connection would be reset.
 type tables struct {
 	conn              *nfnl.Conn
 	installedElements map[netip.Addr][]element // the elements in the kernel
-	pendingElements   map[netip.Addr][]element // the desired elements of addresses that have not been written yet
-	addrCounts        map[nfnl.Family]int      // the number of addresses in installed
-	linkNameInRules   map[nfnl.Family]string   // the interface for which this process has written the rules
+	pendingElements   map[netip.Addr][]element // the changes that have not been written to the kernel yet
+	addrCounts        map[nfnl.Family]int      // how many addresses have installed elements
+	linkNameInRules   map[nfnl.Family]string   // the interface that the rules match; empty until they are written
 }
 
 func newTables(conn *nfnl.Conn) *tables {
@@ -48,7 +48,7 @@ func newTables(conn *nfnl.Conn) *tables {
 	return t
 }
 
-// readKernel reloads t.installed from the kernel, and forgets which rules this process has written.
+// readKernel reloads the installed elements from the kernel, and makes the next commit rewrite the rules.
 func (t *tables) readKernel() {
 	t.installedElements = map[netip.Addr][]element{}
 	t.addrCounts = map[nfnl.Family]int{}
@@ -61,7 +61,7 @@ func (t *tables) readKernel() {
 	}
 }
 
-// readSet adds the kernel's elements of one set to t.installed.
+// readSet reads one set from the kernel into t.installedElements.
 func (t *tables) readSet(family nfnl.Family, set string) {
 	addrLen := family.Header().AddrLen
 
@@ -94,8 +94,8 @@ func (t *tables) setInstalled(addr netip.Addr, elements []element) {
 	}
 }
 
-// setDesired records the elements that an address should have. It queues a change if they differ from the installed
-// ones, or if this process has yet to write the rules that use them.
+// setDesired queues the elements that an address should have. It queues nothing if the kernel already has these
+// elements, and this process has already written the table's rules.
 func (t *tables) setDesired(addr netip.Addr, want []element) {
 	delete(t.pendingElements, addr)
 	needsRules := len(want) > 0 && t.linkNameInRules[nfnl.FamilyOf(addr)] == ""
@@ -125,7 +125,7 @@ func (t *tables) commit(linkName string, now time.Time) error {
 
 // resyncAfterFailure rereads the kernel after a failed transaction, and queues every address as a pending change.
 func (t *tables) resyncAfterFailure() {
-	t.pendingElements = t.installedElements // buildBatch has already stored the desired state there
+	t.pendingElements = t.installedElements // buildBatch has recorded the failed changes as installed
 	t.readKernel()
 	for addr := range t.installedElements {
 		if _, wanted := t.pendingElements[addr]; !wanted {
@@ -161,8 +161,8 @@ func (t *tables) buildBatch(linkName string, now time.Time) *nfnl.Batch {
 	return b
 }
 
-// writeElementDiff adds the operations that turn an address's installed elements into the wanted ones to a batch.
-// Wanted elements that have already expired are skipped.
+// writeElementDiff adds operations to b that replace an address's installed elements with the wanted ones. Wanted
+// elements that have already expired are skipped.
 func writeElementDiff(b *nfnl.Batch, addr netip.Addr, installed, want []element, now time.Time) {
 	family := nfnl.FamilyOf(addr)
 	for _, e := range installed {
