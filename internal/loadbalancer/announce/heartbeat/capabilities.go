@@ -14,20 +14,21 @@ func (h *Heartbeat) SetSupportsDSR(supported bool) {
 	h.setCapability(dsrBit, supported)
 }
 
-// setCapability sets or clears a capability bit in this agent's message numbers. The caller must hold h.mu.
+// setCapability sets or clears a capability bit. These bits are sent as the top bits of the heartbeat's sequence
+// number. The caller must hold h.mu.
 func (h *Heartbeat) setCapability(bit uint64, enabled bool) {
 	switch {
 	case enabled:
 		h.lastSentSequence |= bit
 	case h.lastSentSequence&bit != 0:
 		h.lastSentSequence &^= bit
-		h.sessionID = newSessionID() // within a session, peers would reject the lower number as a replay
+		h.sessionID = newSessionID() // the sequence number has dropped, which peers accept only with a new session ID
 	}
 }
 
-// fillCapabilities sets each peer's capability fields from its last message. A stopped agent keeps its capabilities,
-// because its rules stay in the kernel. It also updates whether this agent advertises that it has seen all peers. The
-// caller must hold h.mu.
+// fillCapabilities copies the capability bits of each peer's last heartbeat into peers, and updates this agent's own
+// seenAllPeersBit. A stopped agent keeps its capabilities, because its nftables rules stay in the kernel. The caller
+// must hold h.mu.
 func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 	h.setCapability(seenAllPeersBit, h.hasSeenAllPeers(peers, members))
 
@@ -39,8 +40,8 @@ func (h *Heartbeat) fillCapabilities(peers []model.Peer, members []Member) {
 	}
 }
 
-// hasSeenAllPeers reports whether this agent has heard every member that may be running, and all live ones support the
-// second version of the election; see model.Peer.SeenAllPeers. peers must be sorted by name.
+// hasSeenAllPeers reports whether this agent has received a heartbeat from every agent that may be running, and whether
+// all live agents advertise electionV2Bit. peers must be sorted by name.
 func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
 	for _, member := range members {
 		i, heard := slices.BinarySearchFunc(peers, member.Name, func(peer model.Peer, name string) int {
@@ -57,11 +58,11 @@ func (h *Heartbeat) hasSeenAllPeers(peers []model.Peer, members []Member) bool {
 			return false
 		}
 	}
-	return len(members) > 0 // a cluster that is too large for heartbeats has no members
+	return len(members) > 0 // members is empty if the cluster is too large for heartbeats
 }
 
-// lastSequenceFrom returns the number of the last message from an agent, which may be this one. The caller must hold
-// h.mu.
+// lastSequenceFrom returns the sequence number of the last heartbeat from the named agent, which may be this one. The
+// caller must hold h.mu.
 func (h *Heartbeat) lastSequenceFrom(name string) uint64 {
 	if name == h.cfg.Self.Name {
 		return h.lastSentSequence

@@ -12,11 +12,11 @@ import (
 // alive. It never reads a clock; callers pass in the time.
 type detector struct {
 	selfName        string
-	tieBreakerName  string                // the agent that breaks the tie between two equal halves; empty if there is none
+	tieBreakerName  string                // the name of Config.Witness; empty if there is none
 	peers           map[string]peerRecord // keyed by name
 	ownState        model.PeerState
-	recoveringSince time.Time // when this agent last became PeerNew
-	healthyAt       time.Time // when this agent stops being PeerNew
+	recoveringSince time.Time // when this agent last came back after a stall or a partition
+	healthyAt       time.Time // when this agent's recovery ends, and it counts as healthy again
 	evaluatedAt     time.Time // when evaluateMembership was last called
 	majorityLateAt  time.Time // when most agents were last found to be late or missing
 }
@@ -25,11 +25,11 @@ type detector struct {
 type peerRecord struct {
 	heardAt         time.Time       // when the last heartbeat arrived
 	state           model.PeerState // the state that the peer reported in that heartbeat
-	recoveringSince time.Time       // when the peer last became PeerNew
+	recoveringSince time.Time       // when the peer last started to report that it is recovering
 	portClosedAt    time.Time       // when the peer's node last answered with ICMP "port unreachable"
 }
 
-// newDetector returns a detector for an agent that starts out healthy. The witness counts as just heard.
+// newDetector returns a detector for an agent that starts out healthy. The tie-breaker is assumed to be alive at first.
 func newDetector(selfName, tieBreakerName string, now time.Time) detector {
 	d := detector{selfName: selfName, tieBreakerName: tieBreakerName, peers: map[string]peerRecord{}, evaluatedAt: now}
 	if tieBreakerName != "" {
@@ -56,8 +56,8 @@ func (d *detector) recordPortClosed(name string, now time.Time) {
 	}
 }
 
-// resumeAfterPause restarts the timeouts after a period in which this agent could not receive heartbeats. Peers that
-// had already timed out stay failed; otherwise a node that stalls regularly would never give up on a dead peer.
+// resumeAfterPause restarts the peers' timeouts after this agent was unable to receive heartbeats for a while. Peers
+// that had timed out before the pause stay dead; otherwise an agent that stalls regularly would never detect a failure.
 func (d *detector) resumeAfterPause(now time.Time) {
 	for name, peer := range d.peers {
 		if d.evaluatedAt.Sub(peer.heardAt) <= peerTimeout {
@@ -68,21 +68,21 @@ func (d *detector) resumeAfterPause(now time.Time) {
 	d.startRecovery(now)
 }
 
-// startRecovery makes this agent count as new for the next recoveryDelay.
+// startRecovery makes this agent report itself as recovering (PeerNew) for the next recoveryDelay.
 func (d *detector) startRecovery(now time.Time) {
 	d.recoveringSince = now
 	d.healthyAt = now.Add(recoveryDelay)
 }
 
-// recoveredTogether reports whether a peer came back at the same time as this agent, for example after their host or
-// the network between them had stalled. The two must then also become healthy at the same time. Otherwise the first one
-// would briefly take over all addresses, which breaks connections.
+// recoveredTogether reports whether a peer came back at the same time as this agent, for example after a stall of their
+// shared host. Such agents must become healthy at the same moment. Otherwise the first healthy one would briefly take
+// over all addresses, which breaks connections.
 func (d *detector) recoveredTogether(peer peerRecord) bool {
 	return peer.recoveringSince.Sub(d.recoveringSince).Abs() <= peerTimeout
 }
 
-// extendPeerTimeouts extends the peers' timeouts by the time that this evaluation is overdue. On a busy machine their
-// heartbeats are probably late too, or waiting to be read.
+// extendPeerTimeouts gives the peers extra time when this agent's own evaluation runs late by delay. On a busy machine,
+// their heartbeats are probably late too, or are waiting in the socket buffer.
 func (d *detector) extendPeerTimeouts(delay time.Duration) {
 	if delay <= 0 {
 		return
@@ -103,7 +103,7 @@ func (d *detector) hasStalled(now time.Time) bool {
 // evaluateMembership decides which agents are alive, and forgets peers that are no longer members. It must be called
 // every heartbeatInterval.
 func (d *detector) evaluateMembership(now time.Time, members []Member) Membership {
-	// knownDown has an entry for every member and for the witness, so it also serves as the set of peers to keep.
+	// Forget the peers that have left the cluster. The keys of knownDown are the current members and the tie-breaker.
 	knownDown := map[string]bool{d.tieBreakerName: false}
 	for _, member := range members {
 		knownDown[member.Name] = member.KnownDown
@@ -113,7 +113,7 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 		return !isMember
 	})
 
-	if d.hasStalled(now) { // other nodes may have taken over
+	if d.hasStalled(now) {
 		d.resumeAfterPause(now)
 	}
 	d.extendPeerTimeouts(now.Sub(d.evaluatedAt) - heartbeatInterval)
@@ -134,7 +134,7 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 		WitnessReachable:   d.tieBreakerName == "" || now.Sub(d.peers[d.tieBreakerName].heardAt) <= tieBreakerTimeout,
 		SuspectsLocalFault: counts.missing > 0 && now.Sub(d.majorityLateAt) <= peerTimeout/2,
 	}
-	// The result includes this agent, but not the witness, which announces nothing.
+	// The result includes this agent, but not the tie-breaker, which announces nothing.
 	states[d.selfName] = d.ownState
 	delete(states, d.tieBreakerName)
 	for _, name := range slices.Sorted(maps.Keys(states)) {
@@ -147,12 +147,12 @@ func (d *detector) evaluateMembership(now time.Time, members []Member) Membershi
 type peerCounts struct {
 	alive   int  // agents that were heard within peerTimeout, including this one
 	late    int  // alive peers whose last heartbeat is older than half of peerTimeout
-	missing int  // peers that have timed out, and that neither the API nor their node reports as down
-	winsTie bool // the tie-breaking agent is alive, or there is none
+	missing int  // peers that have timed out, unless the API or an ICMP error explains why
+	winsTie bool // this agent hears the tie-breaker, or there is none
 }
 
-// classifyPeers returns the state of every peer, and the counts from which a partition is detected. knownDown tells
-// which nodes the API reports as down.
+// classifyPeers returns the state of every peer, and counts the live and missing ones. knownDown lists the nodes that
+// the Kubernetes API reports as down.
 func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[string]model.PeerState, peerCounts) {
 	states := map[string]model.PeerState{}
 	counts := peerCounts{alive: 1, winsTie: d.tieBreakerName == ""} // this agent counts as alive
@@ -168,16 +168,16 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 				counts.late++
 			}
 			if name == d.tieBreakerName {
-				counts.winsTie = true // the witness decides which of two equal halves continues
+				counts.winsTie = true
 			}
 		case now.Sub(peer.portClosedAt) <= portClosedTTL:
 			// The node answers with ICMP "port unreachable", so it is up and only its agent is gone.
 			states[name] = model.PeerStopped
 		case knownDown[name]:
-			// The API confirms the failure, so the silence does not suggest a partition.
+			// The Kubernetes API confirms that the node is down, so it is not counted as a sign of a network partition.
 			states[name] = model.PeerDead
 		case age > nodeNotReadyDeadline:
-			// The API would have noticed a dead node by now, so only the agent is gone.
+			// Kubernetes would have marked a dead node NotReady by now. It has not, so only the agent is gone.
 			states[name] = model.PeerStopped
 			counts.missing++
 		default:
@@ -189,7 +189,7 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 	return states, counts
 }
 
-// endRecoveryIfPeerDid makes this agent healthy early if a live peer that came back at the same time already is.
+// endRecoveryIfPeerDid ends this agent's recovery early if a peer that came back at the same time is already healthy.
 func (d *detector) endRecoveryIfPeerDid(now time.Time) {
 	for _, peer := range d.peers {
 		isHealthy := now.Sub(peer.heardAt) <= peerTimeout && peer.state == model.PeerHealthy
@@ -213,8 +213,8 @@ func (d *detector) updateOwnState(now time.Time, counts peerCounts) {
 	}
 }
 
-// promoteRecoveredPeers marks the peers that recovered together with this agent as healthy, if this agent has just
-// become healthy. Their next heartbeats are about to report the same.
+// promoteRecoveredPeers runs when this agent has just become healthy. It marks the peers that came back at the same
+// time as healthy too, without waiting for their next heartbeats to say so.
 func (d *detector) promoteRecoveredPeers(now time.Time, states map[string]model.PeerState) {
 	justBecameHealthy := d.ownState == model.PeerHealthy && now.Sub(d.healthyAt) <= peerTimeout
 	if !justBecameHealthy {

@@ -4,8 +4,8 @@
 // Every agent sends a small UDP packet to every other agent, ten times a second. An agent that was heard before and
 // then sends nothing for 600 ms has failed. An agent is partitioned when it hears fewer than half of the agents that it
 // has heard before, counting itself. It then reports that state in its heartbeats and announces nothing. If the cluster
-// splits into two equal halves, the half with the witness continues. So at most one side of a network partition
-// announces, except that two equal halves without a witness both do.
+// splits into two equal halves, the half that hears the tie-breaker (Config.Witness) continues. So at most one side of
+// a network partition announces, except that two equal halves without a tie-breaker both do.
 //
 // If only a node's agent has exited, the node's kernel answers with ICMP "port unreachable". Other nodes then take over
 // its addresses, but keep using its pods and the connections that it forwards.
@@ -76,17 +76,16 @@ const (
 	heartbeatInterval = 100 * time.Millisecond
 	// peerTimeout is how long a peer may send no heartbeats before it counts as failed.
 	peerTimeout = 600 * time.Millisecond
-	// recoveryDelay is how long an agent still counts as new after it comes back, and how long an interface still counts
-	// as down.
+	// recoveryDelay is how long an agent or an interface must be back before it counts as healthy again.
 	recoveryDelay = 3 * time.Second
-	// portClosedTTL is how long an ICMP "port unreachable" from a peer's node stays valid. The kernel sends one per
-	// second.
+	// portClosedTTL is how long an ICMP "port unreachable" counts as proof that a peer's node is up. The node's kernel
+	// sends about one per second.
 	portClosedTTL = 3 * time.Second
-	// nodeNotReadyDeadline is the time without heartbeats after which the API must know whether the node is dead.
-	// Kubernetes needs 50 s for that by default.
+	// nodeNotReadyDeadline is the time by which Kubernetes will certainly have marked a dead node NotReady. By default,
+	// that takes 50 s.
 	nodeNotReadyDeadline = 90 * time.Second
-	// tieBreakerTimeout is how long the witness may send no heartbeats before its side of the network counts as unreachable.
-	// A false alarm costs more than an unnecessary address move, so a busy machine gets more time than peerTimeout.
+	// tieBreakerTimeout is how long the tie-breaker may send no heartbeats before it counts as unreachable. It is longer
+	// than peerTimeout, because a false alarm here does more harm than moving an address unnecessarily.
 	tieBreakerTimeout = 3 * time.Second
 )
 
@@ -94,18 +93,18 @@ const (
 type Member struct {
 	Name      string
 	Addr      netip.Addr
-	KnownDown bool // the API reports the node as down, so its missing heartbeats do not suggest a partition
+	KnownDown bool // the Kubernetes API reports the node as down
 	NoAgent   bool // the API reports no ready agent on the node
 }
 
 // Membership is one agent's view of which agents are alive.
 type Membership struct {
 	Peers []model.Peer // sorted by name; includes the agent itself
-	// WitnessReachable is false if the witness has not been heard for 3 s. Everything on the witness's side of the network
+	// WitnessReachable is false if the tie-breaker has sent no heartbeat for 3 s. Everything on its side of the network
 	// then counts as unreachable.
 	WitnessReachable bool
-	// SuspectsLocalFault is true if a peer misses heartbeats while most others are late too, or just were. The fault is
-	// then probably on this agent's side.
+	// SuspectsLocalFault is true if a peer has timed out while most peers' heartbeats are late. The fault is then probably
+	// in this node or its network, and not in that peer.
 	SuspectsLocalFault bool
 }
 
@@ -121,8 +120,8 @@ type Config struct {
 	Key     []byte // the secret that all agents share, used to sign messages
 	Netns   netns.NS
 	Members func() []Member // returns all agents; may or may not include Self
-	// Witness is an agent that announces nothing, and breaks the tie in a partition. It is zero if there is none, and in
-	// the witness's own Config.
+	// Witness is the tie-breaker: if the network splits into two equal halves, the half that hears it keeps announcing. It
+	// announces nothing itself. The field is zero if there is no tie-breaker, and in the tie-breaker's own Config.
 	Witness Member
 	// OnChange is called after every change of the Membership, never concurrently. It is nil for an agent that only sends.
 	OnChange func(Membership)
@@ -140,11 +139,11 @@ type Heartbeat struct {
 	lastReported     Membership
 	paused           bool
 	sessionID        uint64
-	lastSentSequence uint64                  // the number of the last message, including the capability bits
+	lastSentSequence uint64                  // the sequence number of the last heartbeat, with the capability bits
 	replayGuards     map[string]*replayGuard // keyed by member name
 
 	localLinks linkDebouncer
-	sentLinks  linkReport            // zero unless all live peers support link reports
+	sentLinks  linkReport            // the interface state that is sent; zero if any live peer is too old for it
 	peerLinks  map[string]linkReport // keyed by member name
 }
 
@@ -179,8 +178,8 @@ func (h *Heartbeat) Describe(out chan<- *prometheus.Desc) { h.refusedPackets.Des
 // Collect implements prometheus.Collector. It reports the number of refused packets.
 func (h *Heartbeat) Collect(out chan<- prometheus.Metric) { h.refusedPackets.Collect(out) }
 
-// SetPaused pauses or resumes sending and receiving. After a pause the agent counts as new, and the next round reports
-// the Membership again.
+// SetPaused pauses or resumes sending and receiving. After a pause, the agent counts as recovering, and OnChange is
+// called again even if the Membership is unchanged.
 func (h *Heartbeat) SetPaused(paused bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -192,8 +191,8 @@ func (h *Heartbeat) SetPaused(paused bool) {
 	h.paused = paused
 }
 
-// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. After a stall it returns
-// true as soon as the process runs again, even before the Membership is updated.
+// MayHaveFailedOver reports whether other nodes may have taken over this node's addresses. It detects a stall of this
+// process immediately, without waiting for the next update of the Membership.
 func (h *Heartbeat) MayHaveFailedOver() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -202,9 +201,9 @@ func (h *Heartbeat) MayHaveFailedOver() bool {
 	return started && (h.detector.ownState != model.PeerHealthy || h.detector.hasStalled(h.now()))
 }
 
-// Run sends and receives heartbeats until ctx is canceled. It fails only if it cannot open or close its socket: lost
-// heartbeats are what it exists to detect, and not an error. Two processes on a node may call Run at the same time, so
-// that heartbeats continue while one process replaces the other.
+// Run sends and receives heartbeats until ctx is canceled. It returns an error only if it cannot open or close its
+// socket. Two processes on a node may call Run at the same time, so that heartbeats continue while one process replaces
+// the other.
 func (h *Heartbeat) Run(ctx context.Context) error {
 	conn, err := h.openSocket(ctx, time.Now)
 	if err != nil {
@@ -276,7 +275,7 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 		h.cfg.OnChange(membership)
 	}
 
-	// The witness gets heartbeats too. Clip keeps append from writing into the slice that Members returned.
+	// The tie-breaker gets heartbeats too. Clip keeps append from writing into the slice that Members returned.
 	if h.cfg.Witness.Name != "" {
 		members = append(slices.Clip(members), h.cfg.Witness)
 	}
@@ -285,7 +284,7 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 			continue
 		}
 
-		// The member's last message supplies the session to echo, and tells whether it understands link reports.
+		// The member's last heartbeat tells its session ID, and whether it understands link reports.
 		h.mu.Lock()
 		guard := *h.replayGuardFor(member.Name)
 		h.mu.Unlock()
@@ -293,8 +292,8 @@ func (h *Heartbeat) runRound(conn *net.UDPConn, sender packetSender) {
 	}
 }
 
-// computeMembership feeds the ICMP errors from conn to the failure detector, and returns its verdict with each peer's
-// interfaces and capabilities filled in. The caller must hold h.mu.
+// computeMembership returns the current state, interfaces and capabilities of every peer. It first reads the ICMP
+// errors from conn, which reveal stopped agents. The caller must hold h.mu.
 func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membership {
 	closedAddrs := readClosedPortErrors(conn)
 	for _, member := range members {
@@ -309,8 +308,8 @@ func (h *Heartbeat) computeMembership(conn *net.UDPConn, members []Member) Membe
 	return membership
 }
 
-// sendHeartbeat sends one message to an agent. echo is that agent's session, and includeLinks adds the state of this
-// node's interfaces. Errors are ignored, because an unreachable agent is expected to miss heartbeats.
+// sendHeartbeat sends one heartbeat to an agent. If includeLinks is true, it contains the state of this node's
+// interfaces. Errors are ignored, because an unreachable agent is expected to miss heartbeats.
 func (h *Heartbeat) sendHeartbeat(sender packetSender, to netip.Addr, receiverSessionID uint64, includeLinks bool) {
 	h.mu.Lock()
 	h.lastSentSequence++
@@ -374,7 +373,7 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 		return "signature"
 	}
 
-	// To rule out replays, the message must echo this agent's session and be newer than the sender's last one.
+	// To rule out replays, the message must contain this agent's session ID, and be newer than the sender's last message.
 	h.mu.Lock()
 	paused := h.paused
 	echoesSession := msg.receiverSessionID == h.sessionID
@@ -389,13 +388,13 @@ func (h *Heartbeat) handlePacket(sender packetSender, packet []byte, from netip.
 		return ""
 	}
 	if !echoesSession {
-		// The peer does not know our session yet, so tell it right away.
+		// The peer does not know this agent's session ID yet, so send it a heartbeat right away.
 		h.sendHeartbeat(sender, from.Addr().Unmap(), msg.senderSessionID, supportsLinkReports(msg.sequenceNumber))
 	}
 	return "stale"
 }
 
-// isMember reports whether the witness or another member has the given name and address.
+// isMember reports whether the tie-breaker or another agent has the given name and address.
 func (h *Heartbeat) isMember(name string, addr netip.Addr) bool {
 	if name == h.cfg.Self.Name {
 		return false

@@ -11,7 +11,7 @@ import (
 	"minato/internal/model"
 )
 
-// maxLinkReportLen limits the size of an encoded link report in bytes, so that a message fits into the minimum MTU of IPv6.
+// maxLinkReportLen limits an encoded linkReport, in bytes, so that a heartbeat fits into the minimum MTU of IPv6.
 const maxLinkReportLen = 900
 
 // linkReport holds the state of a node's interfaces, both decoded and as it is sent in a message. It is zero while no
@@ -21,14 +21,15 @@ type linkReport struct {
 	links   *model.LANInterfaces
 }
 
-// encodeLinks encodes the interfaces as JSON, or returns "" if none is down. If the result would exceed maxLinkReportLen, it
-// omits interfaces, in an order that never makes a working subnet appear to be down.
+// encodeLinks encodes the interfaces as JSON, or returns "" if none is down. If the result would exceed
+// maxLinkReportLen, the least important interfaces are omitted.
 func encodeLinks(links model.LANInterfaces) string {
 	if !slices.ContainsFunc(links, func(link model.LANInterface) bool { return link.Down }) {
 		return ""
 	}
 
-	// An interface is relevant if it shares a subnet with one that is down. If it works, it can still announce there.
+	// The relevant interfaces are those in a subnet that has a down interface. A working one among them tells the peers
+	// that this node can still announce in that subnet.
 	var downNetworks []netip.Prefix
 	for _, link := range links {
 		if link.Down {
@@ -38,7 +39,8 @@ func encodeLinks(links model.LANInterfaces) string {
 	overlapsDownNetwork := func(network netip.Prefix) bool { return slices.ContainsFunc(downNetworks, network.Overlaps) }
 	isRelevant := func(link model.LANInterface) bool { return slices.ContainsFunc(link.Networks, overlapsDownNetwork) }
 
-	// Sort the relevant interfaces first and, among them, the working ones. Then drop from the end until the rest fits.
+	// Sort by importance: relevant before irrelevant, then working before down. Dropping from the end then never makes a
+	// working subnet appear to be down.
 	links = slices.SortedStableFunc(slices.Values(links), func(a, b model.LANInterface) int {
 		return cmp.Or(model.CompareBool(isRelevant(b), isRelevant(a)), model.CompareBool(a.Down, b.Down))
 	})
@@ -51,8 +53,8 @@ func encodeLinks(links model.LANInterfaces) string {
 	}
 }
 
-// decodeIfChanged decodes a link report. If the encoding is unchanged it returns r itself, so that the links pointer stays
-// the same and no new snapshot is triggered.
+// decodeIfChanged returns the linkReport for encoded. If that is the same as r's, it returns r itself, because a new
+// links pointer would count as a change and trigger a new snapshot.
 func (r linkReport) decodeIfChanged(encoded string) linkReport {
 	if encoded == r.encoded {
 		return r
@@ -71,7 +73,7 @@ type linkDebouncer struct {
 	links        model.LANInterfaces
 	recentlyDown map[string]recentlyDownLink // keyed by interface name
 	report       linkReport
-	reportStale  bool // links has changed since report was built
+	reportStale  bool // report must be rebuilt
 }
 
 // recentlyDownLink is an interface that is still reported as down, although it may have come back.
@@ -80,7 +82,8 @@ type recentlyDownLink struct {
 	expiresAt time.Time
 }
 
-// setLinks records the current interfaces. Those that were down until now stay reported as down for recoveryDelay.
+// setLinks records the current interfaces. An interface that was down before this call is still reported as down for
+// recoveryDelay.
 func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
 	if d.recentlyDown == nil {
 		d.recentlyDown = map[string]recentlyDownLink{}
@@ -95,8 +98,8 @@ func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
 	d.reportStale = true
 }
 
-// currentReport returns the link report to send. It is rebuilt only if the interfaces have changed or a delay has
-// ended.
+// currentReport returns the link report to send. It is rebuilt only if the interfaces have changed, or an interface's
+// recoveryDelay has ended.
 func (d *linkDebouncer) currentReport(now time.Time) linkReport {
 	// Forget the interfaces whose recoveryDelay has ended.
 	numHeld := len(d.recentlyDown)
@@ -106,7 +109,7 @@ func (d *linkDebouncer) currentReport(now time.Time) linkReport {
 		return d.report
 	}
 
-	// Report the remaining ones in the state that they had while they were down.
+	// Keep reporting the recently down interfaces as down.
 	links := slices.Clone(d.links)
 	for i, link := range links {
 		if held, ok := d.recentlyDown[link.Name]; ok {
@@ -119,7 +122,7 @@ func (d *linkDebouncer) currentReport(now time.Time) linkReport {
 	return d.report
 }
 
-// SetLinks sets the state of this node's interfaces. The other agents are told about them while one of them is down.
+// SetLinks sets the state of this node's interfaces. Heartbeats include that state while any interface is down.
 func (h *Heartbeat) SetLinks(links model.LANInterfaces) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -143,8 +146,8 @@ func (h *Heartbeat) fillInterfaces(peers []model.Peer) {
 		}
 	}
 
-	// Report this node's interfaces only if all live peers understand such reports. An older agent would not take over its
-	// share of the addresses.
+	// Report this node's interfaces only if all live peers understand such reports. Otherwise this node would give up
+	// addresses that an older agent, unaware of the down interface, would not take over.
 	h.sentLinks = linkReport{}
 	if numAlive > 0 && numSupporting == numAlive {
 		h.sentLinks = h.localLinks.currentReport(h.now())

@@ -15,9 +15,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// RunInLockstep replaces Run for a cluster whose agents all run in this process. The agents send and receive in rounds,
-// and their clock advances with the rounds instead of real time. However slow the process is, an agent therefore misses
-// heartbeats only if it is paused or the network loses its messages.
+// RunInLockstep replaces Run if all agents of a cluster run in this process. It drives them in rounds, with a simulated
+// clock that advances once per round. A slow process therefore never causes missed heartbeats; only a paused agent or
+// packet loss does.
 func RunInLockstep(ctx context.Context, heartbeats ...*Heartbeat) error {
 	var rounds atomic.Int64
 	start := time.Now()
@@ -83,7 +83,7 @@ func (a nonBlockingAgent) WriteToUDPAddrPort(packet []byte, to netip.AddrPort) (
 
 // receivePending handles the packets that are waiting on the socket, without blocking.
 func (a nonBlockingAgent) receivePending(buf []byte) {
-	const maxPackets = 1024 // lets the round finish during a flood
+	const maxPackets = 1024 // limits the work per round if the socket is flooded
 
 	// Control fails only after the socket is closed.
 	_ = a.raw.Control(func(fd uintptr) {

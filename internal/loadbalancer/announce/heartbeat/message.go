@@ -14,9 +14,9 @@ import (
 // message is one heartbeat. The package documentation describes the wire format.
 type message struct {
 	state             model.PeerState
-	senderSessionID   uint64 // the sender's session
-	receiverSessionID uint64 // the receiver's session, as far as the sender knows it; 0 if unknown
-	sequenceNumber    uint64 // a sequence number; its highest bits are capability bits
+	senderSessionID   uint64 // a random ID that changes whenever the sender restarts
+	receiverSessionID uint64 // 0 if the sender does not know it yet
+	sequenceNumber    uint64 // increases with every message; its top bits are the capability bits
 	senderName        string
 	encodedLinks      string // an encoded linkReport
 }
@@ -33,15 +33,16 @@ const (
 	maxMessageLen = headerLen + maxNameLen + 1 + maxLinkReportLen + sha256.Size
 )
 
-// Capability bits in the message number. Agents that know only version 2 count from 0, and so set none of them.
+// The top bits of the sequence number advertise the sender's capabilities. Older agents count from 0, and so never set
+// them.
 const (
 	linkReportsBit  = 1 << 63 // the sender understands versionWithLinks
-	dsrBit          = 1 << 62 // see model.Peer.SupportsDSR
-	electionV2Bit   = 1 << 61 // see model.Peer.ElectionV2
-	seenAllPeersBit = 1 << 60 // see model.Peer.SeenAllPeers
+	dsrBit          = 1 << 62 // other nodes may forward packets to the sender by DSR
+	electionV2Bit   = 1 << 61 // the sender supports the newer election rules of package announce
+	seenAllPeersBit = 1 << 60 // the sender has seen electionV2Bit from all agents
 )
 
-// supportsLinkReports reports whether the agent that sent the given message number understands link reports.
+// supportsLinkReports reports whether a heartbeat's sequence number says that its sender understands link reports.
 func supportsLinkReports(number uint64) bool { return number&linkReportsBit != 0 }
 
 // marshalSigned encodes the message and appends its signature.
@@ -78,14 +79,14 @@ func parseMessage(b []byte) (msg message, ok bool) {
 		senderName:        string(b[headerLen : len(b)-sha256.Size]),
 	}
 
-	// An unknown version leaves ok false. In the newer version, a zero byte and a link report follow the name.
+	// Accept only the two known versions. In versionWithLinks, a zero byte and a link report follow the name.
 	switch b[versionOffset] {
 	case version:
 		ok = true
 	case versionWithLinks:
 		msg.senderName, msg.encodedLinks, ok = strings.Cut(msg.senderName, "\x00")
 	}
-	// An agent never reports itself as dead or stopped, the states after PeerPartitioned.
+	// An agent never reports itself as dead or stopped, so reject those states, which sort after PeerPartitioned.
 	return msg, ok && len(msg.senderName) <= maxNameLen && msg.state <= model.PeerPartitioned
 }
 
@@ -121,8 +122,8 @@ type replayGuard struct {
 	endedSessions map[uint64]bool // the peer's earlier sessions
 }
 
-// accept reports whether a message is fresh, and records it if so. The caller must have checked that the message echoes
-// this agent's session.
+// accept reports whether a message is new and not a replay, and records it if so. The caller must have checked the
+// message's receiverSessionID.
 func (g *replayGuard) accept(msg message) bool {
 	if msg.senderSessionID == g.sessionID {
 		if msg.sequenceNumber <= g.lastSequence {
