@@ -15,9 +15,9 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// A probe is a SYN to a load balancer address that never leaves the node. The first chain in the OUTPUT hook marks it
-// as untracked, like a copy made by dup. The last chain counts and drops it. A probe is therefore counted only if every
-// firewall in between accepts it, no matter which tool installed that firewall.
+// The firewall is tested with a probe: a SYN to a load balancer address that never leaves the node. A chain at the
+// start of the OUTPUT hook marks the probe as untracked, like the packets that DSR and the relay forward. A chain at
+// the end counts and drops it. So a probe is counted only if every firewall in between has accepted it.
 const (
 	// probePriority is the packet priority that identifies probes. The packet mark is not used, because CNI plugins
 	// claim its bits.
@@ -26,8 +26,7 @@ const (
 	acceptedSetName = "accepted"
 )
 
-// probeCounterKey returns the key of the only element in the set of accepted probes. The key is probePriority, so a
-// rule that looks up a probe's packet priority in the set increments that element's counter.
+// probeCounterKey returns the key of the set element whose counter counts the accepted probes.
 func probeCounterKey() []byte { return nfnl.NativeU32(probePriority) }
 
 // probeFirewall sends a probe to each port, and returns the ports for which a firewall dropped it. All ports must be of
@@ -46,7 +45,7 @@ func (p *EgressPath) probeFirewall(link lan.Link, ports []netip.AddrPort) (dropp
 	for _, dst := range ports {
 		err := p.netns.Do(func() error { return sendProbe(link.Name, dst) })
 		if errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EADDRNOTAVAIL) {
-			continue // unlike a copy, the probe needs a route and a source address
+			continue // the port cannot be tested, because a probe needs a route and a source address
 		}
 		if err != nil {
 			return nil, err
@@ -85,7 +84,7 @@ func (p *EgressPath) ensureProbeTable(family nfnl.Family) error {
 		}
 		return nfnl.Rule{Family: family, Table: tableName, Chain: chain, Exprs: append(matchProbe, actions...)}
 	}
-	// The lookup only serves to count the probe: reg still holds its priority, which is the key of the set's element.
+	// The set lookup increments the counter of accepted probes. Its key is the probe's priority, which is still in reg.
 	rules := []nfnl.Rule{
 		probeRule("first", nfnl.NoTrack()),
 		probeRule("last", nfnl.Lookup(acceptedSetName, reg), nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Drop})),

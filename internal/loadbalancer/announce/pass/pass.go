@@ -39,7 +39,7 @@ const (
 // Config configures an EgressPath.
 type Config struct {
 	Node   model.Node              // only Netns and Addrs are used
-	Commit func(*nfnl.Batch) error // see kernel.Applier.Commit; nil if minato does not proxy Services on the node
+	Commit func(*nfnl.Batch) error // commits an nftables batch; nil if minato is not the node's Service proxy
 	// SetSupportsDSR tells the other nodes whether they may pass packets to this one. It is nil if heartbeats are off.
 	SetSupportsDSR func(bool)
 	// OnObstacleChange is called when Obstacles.NodeWide changes. It may be nil.
@@ -47,15 +47,15 @@ type Config struct {
 	Log              *slog.Logger
 }
 
-// Obstacles lists the reasons why the node would drop packets that it passes on. Each is a message for the user that
-// includes a fix. Obstacles is immutable.
+// Obstacles lists the firewall and qdisc problems that would make the node drop the packets that it forwards to other
+// nodes. Each is a message for the user that includes a fix. Obstacles is immutable.
 type Obstacles struct {
-	NodeWide string // an obstacle that affects all ports; empty if there is none
+	NodeWide string // a problem that affects all ports; empty if there is none
 	byPort   map[portKey]string
 }
 
-// portKey identifies a port across all addresses of an IP family. Firewalls distinguish ports more often than
-// addresses.
+// portKey identifies a port number in an IP family. The address is left out, because firewall rules usually depend on
+// the port.
 type portKey struct {
 	ipv6   bool
 	number uint16
@@ -65,13 +65,13 @@ func portKeyOf(addr netip.AddrPort) portKey {
 	return portKey{ipv6: addr.Addr().Is6(), number: addr.Port()}
 }
 
-// ForPort returns the obstacle for packets to one TCP port, or "" if there is none.
+// ForPort explains why the node would drop forwarded packets to one TCP port, or returns "" if it would not.
 func (o *Obstacles) ForPort(addr netip.AddrPort) string {
 	return cmp.Or(o.NodeWide, o.byPort[portKeyOf(addr)])
 }
 
-// EgressPath monitors the egress path of the packets that a node passes to other nodes. Its methods are safe for
-// concurrent use.
+// EgressPath checks that the node's firewall and qdiscs let out the packets that DSR and the relay forward to other
+// nodes. Its methods are safe for concurrent use.
 type EgressPath struct {
 	cfg            Config
 	netns          netns.NS
@@ -107,18 +107,19 @@ func RemoveRules(ns netns.NS, commit func(*nfnl.Batch) error) error {
 	return nfnl.RemoveTables(ns, tableName, commit)
 }
 
-// AddPortSource registers a function that lists the TCP ports to check. It must return the ports whose packets are
-// passed on, or would be if there were no obstacle.
+// AddPortSource registers a function that lists the TCP ports to check. The list must include ports that are currently
+// blocked, so that a repaired firewall is noticed.
 func (p *EgressPath) AddPortSource(ports func() []netip.AddrPort) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
 	p.portSources = append(p.portSources, ports)
 }
 
-// RequestCheck wakes up an idle EgressPath, so that it queries its port sources and runs a check. It does not block.
+// RequestCheck starts a check if the periodic checks are suspended for lack of ports. It does not block.
 func (p *EgressPath) RequestCheck() { p.checkRequested.Notify() }
 
-// AdvertiseDSRSupport tells the other nodes that they may pass packets to this one, as long as it has no obstacle.
+// AdvertiseDSRSupport tells the other nodes that they may forward packets to this one. The advertisement is suspended
+// while the node's firewall or qdisc blocks all ports.
 func (p *EgressPath) AdvertiseDSRSupport() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -157,8 +158,8 @@ func (p *EgressPath) setObstacles(obstacles *Obstacles) {
 	}
 }
 
-// Run checks the EgressPath periodically while it is in use, and on request while it is idle. It returns nil when ctx
-// is canceled.
+// Run calls Check periodically while there are ports to check, and otherwise waits for RequestCheck. It returns nil
+// when ctx is canceled.
 func (p *EgressPath) Run(ctx context.Context) error {
 	var tick <-chan time.Time
 	requests := p.checkRequested
@@ -182,8 +183,8 @@ func (p *EgressPath) Run(ctx context.Context) error {
 	}
 }
 
-// Check looks for obstacles and reports whether the EgressPath is in use. If no port source lists a port, it removes
-// the nftables rules of this package.
+// Check probes the firewall and qdiscs for the ports of all port sources, and updates Obstacles. If there are no such
+// ports, it removes this package's nftables rules and returns false.
 func (p *EgressPath) Check() (inUse bool) {
 	p.checkMu.Lock()
 	defer p.checkMu.Unlock()
@@ -211,8 +212,8 @@ func (p *EgressPath) Check() (inUse bool) {
 	return true
 }
 
-// findObstacles finds the obstacles for packets to the given ports in two steps. It probes the firewall in each IP
-// family. It then installs the workaround for the fq qdisc, which is an obstacle only if the kernel cannot do that.
+// findObstacles probes the firewall for the given ports, and installs the workaround for the fq qdisc. The qdisc is
+// reported as a problem only if the kernel does not support the workaround.
 func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error) {
 	links, err := lan.ListLinks(p.netns, p.cfg.Node.Addrs)
 	if err != nil {
@@ -244,8 +245,8 @@ func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error
 			obstacles.byPort[portKeyOf(port)] = firewallObstacle(link, port)
 		}
 
-		// The obstacle is node-wide only if all ports are blocked. Otherwise one Service could disable the node for all
-		// other Services.
+		// Report a node-wide problem only if all ports are blocked. Otherwise one Service with a blocked port would disable
+		// forwarding for all other Services.
 		if len(dropped) == len(ports) {
 			obstacles.NodeWide = cmp.Or(obstacles.NodeWide, firewallObstacle(link, dropped[0]))
 		}
@@ -257,8 +258,8 @@ func (p *EgressPath) findObstacles(allPorts []netip.AddrPort) (*Obstacles, error
 	return obstacles, err
 }
 
-// selectPortsToProbe returns one address of the IP family for each distinct port number. It returns at most maxProbes
-// addresses, starting with the lowest port.
+// selectPortsToProbe picks one address of the IP family for each distinct port number, up to maxProbes, lowest port
+// first.
 func selectPortsToProbe(ports []netip.AddrPort, ipv6 bool) []netip.AddrPort {
 	samples := slices.DeleteFunc(slices.Clone(ports), func(p netip.AddrPort) bool { return p.Addr().Is6() != ipv6 })
 	slices.SortFunc(samples, func(a, b netip.AddrPort) int {

@@ -14,13 +14,13 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// While any socket requests timestamps, as chrony's does, the kernel timestamps every packet that it receives. The fq
-// qdisc interprets that timestamp as a departure time decades in the future, and drops the copy. The nftables fwd
-// statement clears the timestamp. The workaround is therefore a rule in the interface's egress hook that forwards each
-// copy to the same interface once more.
+// If any socket requests timestamps, as chrony's does, the kernel timestamps every received packet. A packet forwarded
+// with dup keeps its timestamp. The fq qdisc takes it for a departure time decades in the future, and drops the packet.
+// The nftables fwd statement clears the timestamp, so the workaround is an egress rule that resends each such packet on
+// the same interface.
 
-// ensureFQWorkaround keeps the fq qdisc from dropping passed packets, by installing rules that clear their timestamps
-// on the interfaces that use fq. It returns an obstacle if the kernel does not support these rules.
+// ensureFQWorkaround installs the rules that clear the timestamps of forwarded packets, on the interfaces that use the
+// fq qdisc. If the kernel does not support these rules, obstacle explains that to the user.
 func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err error) {
 	var fqLinks []lan.Link
 	err = p.netns.Do(func() error {
@@ -28,7 +28,7 @@ func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err 
 		return err
 	})
 	if err != nil || len(fqLinks) == 0 {
-		return "", err // leftover rules are harmless, and are removed once no packets are passed on
+		return "", err // rules from an earlier check are harmless, and Check removes them eventually
 	}
 
 	// The comment lists the interfaces, so that ensureTable replaces the table when they change.
@@ -60,8 +60,8 @@ func (p *EgressPath) ensureFQWorkaround(links []lan.Link) (obstacle string, err 
 
 func egressChainName(link lan.Link) string { return fmt.Sprint("egress", link.Index) }
 
-// egressRules returns the rules that resend DSR and relay packets on an interface to clear their timestamps. The rules
-// also change the packet's priority, so that they do not match it a second time.
+// egressRules returns the rules that resend DSR and relay packets on an interface, to clear their timestamps. A resent
+// packet gets a special priority, so that it is not resent again.
 func egressRules(link lan.Link) (rules []nfnl.Rule) {
 	const resentPriority = 0x6d69_0000 // the lower bits stay 0, because qdiscs use them to select a band
 
@@ -131,8 +131,8 @@ func linksWithFQ(links []lan.Link) (fqLinks []lan.Link, err error) {
 	return fqLinks, nil
 }
 
-// linkAndLowerLinks returns the index of an interface, followed by the indexes of all its lower interfaces: the ports of
-// bridges and bonds, and the parents of VLANs.
+// linkAndLowerLinks returns the index of an interface, followed by the indexes of all its lower interfaces: the ports
+// of bridges and bonds, and the parents of VLANs.
 func linkAndLowerLinks(index int, links []netlink.Link) []int {
 	stack := []int{index}
 	add := func(lower int) {
@@ -148,7 +148,7 @@ func linkAndLowerLinks(index int, links []netlink.Link) []int {
 			if attrs.MasterIndex == stack[i] {
 				add(attrs.Index)
 			}
-			// With a NetNsID, the parent is in another network namespace, as for one end of a veth pair.
+			// Ignore a parent in another network namespace (NetNsID >= 0), such as the other end of a veth pair.
 			hasLocalParent := attrs.ParentIndex != 0 && attrs.NetNsID < 0
 			if attrs.Index == stack[i] && hasLocalParent {
 				add(attrs.ParentIndex)

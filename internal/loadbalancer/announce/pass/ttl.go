@@ -4,9 +4,9 @@ package pass
 
 import "minato/internal/sys/nfnl"
 
-// TTLMark is a pattern in the upper bits of the TTL that identifies a packet as passed on by another node. Ordinary
-// clients do not send such TTLs. The kernel decrements the TTL on each hop, so the lower bits count the hops. Agents of
-// all releases must agree on the marks.
+// TTLMark is a pattern in the upper bits of the TTL that shows that a packet was forwarded by another node. Ordinary
+// clients do not send such TTLs. The lower bits count the hops, because the kernel decrements the TTL on each one.
+// Agents of all releases must use the same marks.
 type TTLMark struct{ Bits, Mask byte }
 
 // DSRMark returns the mark for direct server return: a TTL from 160 to 191.
@@ -15,8 +15,8 @@ func DSRMark() TTLMark { return TTLMark{Bits: 0b1010_0000, Mask: 0b1110_0000} }
 // RelayMark returns the mark for relayed packets: a TTL from 144 to 159.
 func RelayMark() TTLMark { return TTLMark{Bits: 0b1001_0000, Mask: 0b1111_0000} }
 
-// TTL builds nftables expressions that match or modify the TTL (or hop limit) of one IP family. The expressions use
-// only the last register.
+// TTL builds nftables expressions that match or modify the TTL (or hop limit) of one IP family. They overwrite no
+// register except ttlRegister.
 type TTL struct{ nfnl.Header }
 
 const ttlRegister = 15
