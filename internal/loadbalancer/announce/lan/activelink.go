@@ -97,7 +97,7 @@ func (s *Speaker) setLinks(ctx context.Context, wg *sync.WaitGroup, links []Link
 		unmatched = slices.Delete(unmatched, i, i+1)
 	}
 
-	// The links that were not kept are gone, down or replaced.
+	// Stop serving the interfaces that are gone, down or replaced.
 	for _, old := range unmatched {
 		old.stop()
 	}
@@ -170,7 +170,7 @@ func (s *Speaker) answerRequests(link *activeLink, transport Transport) error {
 			return err
 		}
 
-		// Every packet implies that its sender uses msg.From, which may be one of this node's addresses.
+		// An ARP or NDP packet shows that its sender uses the address msg.From. That is a conflict if this node announces it.
 		s.handleClaim(link, msg.From, msg.MAC, time.Now())
 
 		// Never answer an announcement, or two machines with the same address would answer each other forever.
@@ -184,8 +184,8 @@ func (s *Speaker) answerRequests(link *activeLink, transport Transport) error {
 	}
 }
 
-// checkLinks returns an error if no interface is usable. Interfaces that have not been listed or opened yet count as
-// usable. The caller must hold s.mu.
+// checkLinks returns an error if no interface is usable. During startup, while the interfaces are still being listed or
+// opened, it returns nil. The caller must hold s.mu.
 func (s *Speaker) checkLinks() error {
 	if !s.linksListed {
 		return nil

@@ -41,7 +41,7 @@ func (s *Speaker) Addresses() []AddressStatus {
 		case state.claimant.isActiveConflict():
 			status.Warning = state.claimant.conflictMessage(addr)
 		case planned.Interfaces == nil && !model.PrefixesContain(links[0].Addrs, addr):
-			// linksForAddr prefers interfaces whose subnet has the address. So if the first one lacks it, all do.
+			// linksForAddr prefers an interface whose subnet contains the address, so no interface has such a subnet.
 			status.Warning = s.outsideSubnetMessage(addr)
 		}
 		statuses = append(statuses, status)

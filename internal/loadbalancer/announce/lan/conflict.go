@@ -15,22 +15,22 @@ const (
 	conflictConfirmDelay = time.Second
 	// defendInterval is the minimum time between two announcements that respond to a claim (RFC 5227, DEFEND_INTERVAL).
 	defendInterval = 10 * time.Second
-	// claimTTL is how long a claim is remembered if the other machine answers no more probes.
+	// claimTTL is how long a conflict is remembered after the other machine has last used the address.
 	claimTTL = 3 * slowAnnounceInterval
 )
 
-// claimant is another machine that claims one of the addresses that this node announces.
+// claimant is another machine that claims an address of this node, by using it in its own ARP or NDP packets.
 type claimant struct {
 	mac              MAC
 	firstClaimAt     time.Time
 	lastClaimAt      time.Time
-	conflictReported bool      // the claim has been reported as a conflict
-	defendedAt       time.Time // when an announcement was last scheduled in response to a claim
+	conflictReported bool
+	defendedAt       time.Time // when this node last decided to reannounce the address because of a claim
 }
 
-// handleClaim processes a packet in which the machine at mac uses addr as its own address. It defends the address, and
-// reports a conflict if the claims persist. Claims are ignored on interfaces where this node does not announce the
-// address, and if they come from another interface of this node on the same switch.
+// handleClaim processes a packet in which the machine at mac uses addr as its own address. It announces the address
+// again, and reports a conflict if that machine persists. It ignores this node's own packets, and interfaces that do
+// not announce the address.
 func (s *Speaker) handleClaim(link *activeLink, addr netip.Addr, mac MAC, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,7 +44,8 @@ func (s *Speaker) handleClaim(link *activeLink, addr netip.Addr, mac MAC, now ti
 		return
 	}
 
-	// A different machine, or one that has long been silent, starts a new claim. The limit on defending carries over.
+	// Start over if the machine is a different one, or has long been silent. Keep defendedAt, so that defendInterval still
+	// limits the announcements.
 	c := &state.claimant
 	if c.mac != mac || now.Sub(c.lastClaimAt) > claimTTL {
 		*c = claimant{mac: mac, firstClaimAt: now, defendedAt: c.defendedAt}
@@ -82,7 +83,8 @@ func (s *Speaker) isOwnMAC(mac MAC) bool {
 	return slices.ContainsFunc(s.activeLinks, func(link *activeLink) bool { return link.MAC == mac })
 }
 
-// isUnconfirmed reports whether the first claim is so recent that it may come from a node to which the address is moving.
+// isUnconfirmed reports whether the machine has only just started to use the address. It may then be a node to which
+// the address is moving.
 func (c *claimant) isUnconfirmed(now time.Time) bool {
 	return now.Sub(c.firstClaimAt) < conflictConfirmDelay
 }

@@ -9,9 +9,9 @@ import (
 	"minato/internal/model"
 )
 
-// sourceAddr returns the address from which the interface sends in the IP family of nodeAddr. For IPv6 it prefers
-// nodeAddr, then a link-local address, and returns the zero address if the interface has no IPv6 address. For IPv4 it
-// always returns nodeAddr: ARP needs no source address, so it also works on a VLAN without one.
+// sourceAddr returns the source address for announcements on the interface. For IPv4 this is always nodeAddr, because
+// ARP also works on an interface without an address. For IPv6 it is one of the interface's addresses, preferably
+// nodeAddr and then a link-local one, or zero if there is none.
 func (l Link) sourceAddr(nodeAddr netip.Addr) netip.Addr {
 	if !nodeAddr.Is6() || l.HasAddr(nodeAddr) {
 		return nodeAddr
@@ -78,13 +78,14 @@ func (s *Speaker) shouldAnswerOn(link *activeLink, request Message) bool {
 	if slices.Contains(announcing, link) {
 		return true
 	}
-	// Other interfaces answer only if the L2Advertisements name none, and never to probes or link-local senders.
+	// This interface does not announce the address. It must not answer if the L2Advertisements name specific interfaces,
+	// or if the request is a probe or comes from a link-local address.
 	if s.allowedInterfaces(request.Addr) != nil || !request.From.IsGlobalUnicast() {
 		return false
 	}
 
-	// Two interfaces may share a switch. A sender in the subnet of an announcing interface should get a single answer,
-	// from that interface.
+	// Two interfaces may be connected to the same switch, and both receive the request. To avoid two answers, stay silent
+	// if the sender is in the subnet of an announcing interface.
 	hasSenderInSubnet := func(other *activeLink) bool { return model.PrefixesContain(other.Addrs, request.From) }
 	return !slices.ContainsFunc(announcing, hasSenderInSubnet)
 }
@@ -98,8 +99,8 @@ func (s *Speaker) selectLinksAndWarn(addr netip.Addr, state *addrState) []*activ
 		return links
 	}
 
-	// Unless the L2Advertisements name interfaces, links is not empty, and prefers those whose subnet has the address. So
-	// it is enough to check the first one.
+	// Without named interfaces, linksForAddr returns at least one link. If the first link's subnet lacks the address, so
+	// do all other subnets.
 	hasNoLink := len(links) == 0
 	outsideSubnets := planned.Interfaces == nil &&
 		!model.PrefixesContain(links[0].Addrs, addr) &&
@@ -132,8 +133,8 @@ func (s *Speaker) NoInterfaceReason(addr netip.Addr) string {
 	return s.noLinkMessage(addr)
 }
 
-// downInterface returns the name of the interface that an address needs if that interface is down, and "" otherwise.
-// The caller must hold s.mu.
+// downInterface returns the name of the interface that should announce addr, if that interface is down. Otherwise it
+// returns "". The caller must hold s.mu.
 func (s *Speaker) downInterface(addr netip.Addr) string {
 	return s.linkStates.DownInterface(addr, s.allowedInterfaces(addr))
 }

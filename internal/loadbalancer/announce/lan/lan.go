@@ -34,8 +34,8 @@ const (
 	// quickAnnounceInterval is just over a second, because Linux ignores a second change of a neighbor entry within one
 	// second (metallb#172).
 	quickAnnounceInterval = 1100 * time.Millisecond
-	// slowAnnounceInterval is the time between all later announcements. They never stop, because switches forget where an
-	// address is (metallb#2910).
+	// slowAnnounceInterval is the time between announcements after the first numQuickAnnouncements. Announcements never
+	// stop, because switches forget where an address is (metallb#2910).
 	slowAnnounceInterval = 30 * time.Second
 
 	// handoverTimeout limits how long this node keeps answering for an address that has moved, while it waits for the new
@@ -53,7 +53,7 @@ type Config struct {
 	Netns netns.NS
 	// Addr is the node's own address. The Speaker announces addresses of the same IP family.
 	Addr       netip.Addr
-	ExtraAddrs []netip.Addr // the node's other addresses; see WatchLinks
+	ExtraAddrs []netip.Addr // the node's other addresses; an interface that has one is always used
 
 	// WatchLinks reports the node's interfaces. If it is nil, the package's WatchLinks function is used.
 	WatchLinks func(context.Context, netns.NS, []netip.Addr, func([]Link)) error
@@ -70,11 +70,11 @@ type Config struct {
 	// interface. It must not call the Speaker.
 	OnOutsideSubnet func(services []model.ServiceName, text string)
 
-	// HasSuccessor, if set, reports whether a newer process has taken over the node. This process's plan is then outdated,
-	// so it gives up an address as soon as another node announces it.
+	// HasSuccessor, if set, reports whether a newer process has replaced this one. This process's plan is then outdated,
+	// so it stops answering for an address as soon as another machine announces it.
 	HasSuccessor func() bool
-	// IsNodeMAC, if set, reports whether a MAC address belongs to another node of the cluster. Claims from nodes are not
-	// conflicts, because a slow node may keep claiming an address for a while after it has moved.
+	// IsNodeMAC, if set, reports whether a MAC address belongs to another node of the cluster. Such a node is not reported
+	// as a conflict, because a slow node may keep announcing an address for a while after it has moved.
 	IsNodeMAC func(net.HardwareAddr) bool
 	// MayHaveFailedOver, if set, reports whether other nodes may have taken over this node's addresses; see
 	// heartbeat.Heartbeat.MayHaveFailedOver.
@@ -97,8 +97,8 @@ type Transport interface {
 	Close() error
 }
 
-// Message is a received ARP or NDP packet. If From equals Addr, it announces that MAC has the address. Otherwise it
-// asks for the owner of Addr.
+// Message is a received ARP or NDP packet. If From equals Addr, it is an announcement that the sender has Addr.
+// Otherwise it is a request that asks who has Addr.
 type Message struct {
 	Addr netip.Addr
 	From netip.Addr // the sender's IP address; unspecified in a probe, which asks whether Addr is free
@@ -113,7 +113,7 @@ type Speaker struct {
 	mu                 sync.Mutex
 	plan               *announce.Plan
 	pendingAddrs       map[netip.Addr]bool // addresses that are planned for this node, but wait for Publish
-	lastPublishedPeers []model.Peer        // the peers at the time of the last Publish
+	lastPublishedPeers []model.Peer        // the heartbeat states in the last published snapshot
 	addrs              map[netip.Addr]*addrState
 	nextDueAt          time.Time // no announcement is due before this time
 	activeLinks        []*activeLink
@@ -121,8 +121,8 @@ type Speaker struct {
 	linksListed        bool                // the interfaces have been listed at least once
 	muted              bool
 
-	// announceMu is held while due addresses are announced. Publish holds it throughout, so that Publish itself announces
-	// its new addresses and sees any error.
+	// announceMu is held while announcements are sent. Publish holds it from start to end, so that announceLoop cannot
+	// send the new addresses' announcements first and hide an error from Publish.
 	announceMu sync.Mutex
 }
 
@@ -130,7 +130,7 @@ type Speaker struct {
 type addrState struct {
 	announceCount    int       // the number of announcements sent so far
 	announceAt       time.Time // when the next announcement is due
-	handoverEndsAt   time.Time // when the handover to another node ends; zero while this node owns the address
+	handoverEndsAt   time.Time // when to stop answering for an address that has moved away; zero if it has not
 	claimant         claimant  // the last other machine that claimed the address
 	hasNoLink        bool      // no interface is allowed to announce the address
 	isOutsideSubnets bool      // the address is not in the subnet of any interface
@@ -228,12 +228,12 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 		}
 	})
 
-	// Store the plan last, so that the next call repeats the work after a panic.
+	// Store the plan last: if the code above panics, the next call then sees the same changes again.
 	s.plan = plan
 }
 
-// releaseAddr stops announcing an address. If this node can still forward the address's connections, it keeps answering
-// until another node announces it; otherwise a client that asks in between would wait a second before retrying. The
+// releaseAddr stops announcing an address. If this node can still forward its connections, it keeps answering ARP and
+// NDP requests until the new node announces the address. An unanswered client would wait a second before retrying. The
 // caller must hold s.mu.
 func (s *Speaker) releaseAddr(addr netip.Addr, planned *announce.Announcement) {
 	state := s.addrs[addr]
@@ -241,7 +241,7 @@ func (s *Speaker) releaseAddr(addr netip.Addr, planned *announce.Announcement) {
 		return
 	}
 
-	// A claim within the last second is assumed to come from the address's new node.
+	// If another machine has started to use the address within the last second, assume that it is the new node.
 	canForward := planned != nil && planned.CanForward(s.cfg.Node)
 	newNodeHasAnnounced := state.claimant.isUnconfirmed(time.Now())
 	switch {
@@ -274,9 +274,9 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	return err
 }
 
-// activatePendingAddrs plans a snapshot and makes the new addresses due for announcement, except those for which held
-// reports that no Service is programmed. It reports whether this node has any addresses. If it has, but no interface
-// works, it also returns an error.
+// activatePendingAddrs schedules the announcement of the addresses that are new to this node. An address stays pending
+// while held reports all its Services as not programmed. hasAddrs is true if this node has any address to announce; in
+// that case, err is set if no interface works.
 func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
 	held func(model.ServiceName) bool) (hasAddrs bool, err error) {
 	s.mu.Lock()
@@ -287,7 +287,8 @@ func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
 		return false, nil
 	}
 
-	// A change of peers may be the end of a network partition, during which some machines have missed announcements.
+	// A changed heartbeat state may mean that a network partition has ended. Machines on the other side have missed
+	// announcements, so repeat them.
 	if !slices.Equal(s.lastPublishedPeers, next.Peers) {
 		s.lastPublishedPeers = next.Peers
 		s.reannounceAll()
@@ -312,9 +313,9 @@ func (s *Speaker) activatePendingAddrs(next *model.Snapshot,
 	return true, s.checkLinks()
 }
 
-// IsAnnounced reports whether the Speaker currently answers requests for the address. It does not answer right after
-// another machine has claimed the address. That machine may be the address's new node, which has learned of the move
-// first, and an answer would pull the clients back.
+// IsAnnounced reports whether the Speaker currently answers requests for the address. It pauses for a second after
+// another machine starts to use the address. That machine may be a node that has learned of a move first, and an answer
+// would pull the clients back here.
 func (s *Speaker) IsAnnounced(addr netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -331,9 +332,9 @@ func (s *Speaker) IsAnnounced(addr netip.Addr) bool {
 	return !state.claimant.isUnconfirmed(now) && !s.isPlanStale()
 }
 
-// isPlanStale reports whether the plan was computed before this process stalled. Announcing by such a plan would take
-// the clients from the node that has taken over, before this node can relay their connections. The caller must hold
-// s.mu.
+// isPlanStale reports whether the plan dates from before a stall of this process. Another node may have taken over the
+// addresses since. Announcing them now would attract that node's clients before this node can relay their connections.
+// The caller must hold s.mu.
 func (s *Speaker) isPlanStale() bool {
 	if s.cfg.MayHaveFailedOver == nil || s.plan.Snapshot() == nil {
 		return false
@@ -382,15 +383,15 @@ func (s *Speaker) announceLoop(ctx context.Context) {
 		}
 
 		s.announceMu.Lock()
-		wait, _ := s.announceDueAddrs() // the goroutine of the failed link logs the error
+		wait, _ := s.announceDueAddrs() // the failed interface's own goroutine logs the error
 		s.announceMu.Unlock()
 		timer.Reset(wait)
 	}
 }
 
-// announceDueAddrs announces the addresses that are due, and returns how long to wait until the next one is. A link that
-// fails is reopened, which makes all addresses due again. An error is returned only if every link that was used has
-// failed. The caller must hold s.announceMu.
+// announceDueAddrs announces the addresses that are due, and returns the time until the next one is. An interface that
+// fails is reopened. An error is returned only if sending has failed on every interface. The caller must hold
+// s.announceMu.
 func (s *Speaker) announceDueAddrs() (wait time.Duration, err error) {
 	addrsByLink, wait := s.takeDueAddrs(time.Now())
 
@@ -430,14 +431,14 @@ func (s *Speaker) takeDueAddrs(now time.Time) (addrsByLink map[*linkTransport][]
 		return nil, s.nextDueAt.Sub(now)
 	}
 	if s.isPlanStale() {
-		// Check again soon, because a new plan will follow the stall.
+		// Do not announce by an outdated plan. A new plan will arrive soon, so check again shortly.
 		return nil, minRetryDelay
 	}
 
 	addrsByLink = map[*linkTransport][]netip.Addr{}
 	s.nextDueAt = now.Add(slowAnnounceInterval)
 	for addr, state := range s.addrs {
-		// An address that is being handed over is still answered for, but no longer announced.
+		// An address that has moved to another node is no longer announced, although requests for it are still answered.
 		if state.isHandingOver() {
 			if !now.Before(state.handoverEndsAt) {
 				delete(s.addrs, addr)

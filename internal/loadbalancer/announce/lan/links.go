@@ -55,9 +55,9 @@ func LinkStates(links []Link) model.LANInterfaces {
 	return states
 }
 
-// guestLinkPattern matches the names of interfaces that lead to pods, containers and virtual machines, and of the
-// tunnels between them. They are not used, because a guest could claim any address there. The first line has the names
-// that MetalLB excludes.
+// guestLinkPattern matches the names of interfaces that lead to pods, containers and virtual machines, or to their
+// tunnels. Nothing is announced on them, because a pod or VM could claim any address there. The pattern's first line is
+// MetalLB's exclusion list.
 var guestLinkPattern = regexp.MustCompile(
 	`^(docker|cbr|dummy|virbr|lxc|veth|cali|tunl|flannel|kube-ipvs|cni|nodelocaldns|` +
 		`cilium_|kube-bridge|kube-dummy|vxlan\.calico|vxlan-v6\.calico|weave|antrea-|podman|` +
@@ -88,9 +88,9 @@ func WatchLinks(ctx context.Context, ns netns.NS, nodeAddrs []netip.Addr, onChan
 	})
 }
 
-// listLinks returns the Ethernet interfaces on which addresses can be announced. It skips guest interfaces, interfaces
-// without ARP, and the ports of bridges and bonds, unless they are up and have one of the nodeAddrs. previous is the
-// last result, and supplies the addresses of interfaces that have lost their carrier.
+// listLinks returns the Ethernet interfaces on which addresses can be announced. It skips interfaces that lead to pods
+// or VMs, interfaces without ARP, and the ports of bridges and bonds, unless they are up and have one of the nodeAddrs.
+// An interface that has lost its carrier keeps the addresses that it had in previous, the last result.
 func listLinks(ns netns.NS, nodeAddrs []netip.Addr, previous []Link) ([]Link, error) {
 	allLinks, addrsByIndex, err := dumpLinks(ns)
 	if err != nil {

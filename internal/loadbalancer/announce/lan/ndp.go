@@ -41,7 +41,7 @@ type ndpLink struct {
 
 	mu           sync.Mutex
 	joinedGroups map[netip.Addr]bool // the solicited-node multicast groups of the announced addresses
-	groupSockets []int               // the sockets that hold the memberships; each can join only a few thousand groups
+	groupSockets []int               // the sockets that have joined these groups; each can join only a few thousand
 	closed       bool
 }
 
@@ -115,7 +115,7 @@ func (l *ndpLink) joinGroup(group netip.Addr) error {
 	return nil
 }
 
-// joinGroupOnNewSocket opens another socket for memberships, and joins the group on it. The caller must hold l.mu.
+// joinGroupOnNewSocket opens an additional socket, and joins the multicast group on it. The caller must hold l.mu.
 func (l *ndpLink) joinGroupOnNewSocket(group netip.Addr) error {
 	return l.netns.Do(func() error {
 		fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
@@ -219,7 +219,7 @@ func parseNDP(b []byte) (msg Message, ok bool) {
 		return msg, false
 	}
 
-	// A Message represents an announcement by From == Addr. Without a MAC address, an announcement is useless.
+	// An advertisement becomes a Message whose From equals Addr. It is useless without a MAC address.
 	if isAdvertisement {
 		msg.From = msg.Addr
 		if msg.MAC == (MAC{}) {

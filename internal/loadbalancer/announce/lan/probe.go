@@ -26,7 +26,7 @@ func ProbeOwners(ctx context.Context, link Transport, addrs []netip.Addr) (map[n
 		wanted[addr] = true
 	}
 
-	// Collect the answers while the probes are being sent. owners may be read only after receiveErr has delivered.
+	// Collect the answers while the probes are being sent. Do not read owners before the goroutine has finished.
 	owners := make(map[netip.Addr]MAC)
 	receiveErr := make(chan error, 1)
 	go func() { receiveErr <- collectOwners(link, wanted, owners) }()
