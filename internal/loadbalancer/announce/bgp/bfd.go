@@ -23,11 +23,11 @@ type bfdMonitor struct {
 
 	mu           sync.Mutex
 	profile      *model.BFDProfile // nil if BFD is disabled
-	path         bfd.Config        // zero before the first connection attempt, and after stop
+	path         bfd.Config        // the addresses and interface for BFD; zero while they are unknown
 	activeConfig bfd.Config        // the configuration of the session that is running or being started
 	session      *bfd.Session
 	startedAt    time.Time
-	startErr     error // why the session could not be started
+	startErr     error
 }
 
 // setProfile changes the BFD profile. A nil profile disables BFD.
@@ -51,7 +51,7 @@ func (m *bfdMonitor) setPath(path bfd.Config) {
 	m.reconcileSession(bfd.StopAdminDown)
 }
 
-// stop stops the BFD session in the way that matches the reason why the BGP session has stopped.
+// stop stops the BFD session. reason is why the BGP session has stopped, and determines what the BFD peer is told.
 func (m *bfdMonitor) stop(reason stopReason) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -91,8 +91,8 @@ func (m *bfdMonitor) reconcileSession(stopMode bfd.StopMode) {
 	}
 }
 
-// startSession starts the BFD session, and schedules a retry if that fails: the previous speaker's BFD daemon may hold
-// the port a little longer. The caller must hold m.mu.
+// startSession starts the BFD session. If that fails, it retries later, because the BFD daemon of the previous load
+// balancer may still hold the port. The caller must hold m.mu.
 func (m *bfdMonitor) startSession() {
 	m.session, m.startErr = m.listeners.StartSession(m.activeConfig, m.onFailure)
 	if m.startErr == nil {
@@ -104,7 +104,7 @@ func (m *bfdMonitor) startSession() {
 	time.AfterFunc(maxRetryDelay, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.startErr == errToRetry { // otherwise the configuration has changed in the meantime
+		if m.startErr == errToRetry { // skip the retry if the configuration has changed since
 			m.startSession()
 		}
 	})
@@ -136,7 +136,7 @@ func (m *bfdMonitor) describeProblem(bgpStatus status.BGPSession) string {
 		return ""
 	}
 
-	// A BFD failure ends the BGP session. So if BGP is up and BFD is not, BFD has never come up during this session.
+	// BGP is up and BFD is down. BFD cannot have failed, which would have ended the BGP session, so it is still starting.
 	waited := min(time.Since(m.startedAt), time.Since(bgpStatus.Since))
 	if waited <= bfdStartTimeout {
 		return ""

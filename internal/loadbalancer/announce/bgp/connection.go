@@ -26,7 +26,7 @@ const (
 type stopReason int
 
 const (
-	stopShutdown     stopReason = iota // the node stops forwarding
+	stopShutdown     stopReason = iota // the node will stop forwarding traffic
 	stopDeconfigured                   // the peer was removed from the configuration
 	stopReconfigured                   // a session with different settings follows
 	stopRestart                        // a new session with the same router follows immediately
@@ -53,13 +53,13 @@ type connection struct {
 	*sessionParams
 	table        *peerTable
 	onRoutesSent func(numRoutes int, unsentErr error) // called each time routes have been sent
-	// wantedKeepalive returns the BGPPeer's current keepalive time. A change is signaled through table.updated.
+	// wantedKeepalive returns the keepalive time that the BGPPeer currently configures. table.updated signals a change.
 	wantedKeepalive func() time.Duration
-	pathUpdates     <-chan peerPath // delivers the path when its next hops change; may be nil
+	pathUpdates     <-chan peerPath // delivers new next hops when the node's addresses change; may be nil
 
-	advertisedPrefixes map[netip.Prefix]bool // the prefixes that the peer currently has
-	unsendablePrefixes map[netip.Prefix]bool // the prefixes that cannot be advertised to the peer
-	unsendableErr      error                 // why they cannot
+	advertisedPrefixes map[netip.Prefix]bool
+	unsendablePrefixes map[netip.Prefix]bool
+	unsendableErr      error // why the unsendablePrefixes cannot be advertised to this peer
 	sentEndOfRIB       bool
 }
 
@@ -130,18 +130,16 @@ func (c *connection) serve(ctx context.Context, isBFDUp func() bool) error {
 
 	err := c.sendLoop(ctx, refreshRequested)
 
-	// A stopReason means that the session was stopped on purpose; any other error is a failure. That determines what the
-	// peer is told.
-	reason, stopped := errors.AsType[stopReason](err)
-	switch {
-	case !stopped:
+	reason, stoppedOnPurpose := errors.AsType[stopReason](err)
+	if !stoppedOnPurpose {
 		c.sendNotification(err)
-	case reason == stopSilent:
-		// Close without telling the peer.
-	case c.gracefulRestart && (reason == stopRestart || (reason == stopExit && !isBFDUp())):
-		// Send no NOTIFICATION, because the peer would then drop the routes (RFC 4724). If BFD is up, the routes survive
-		// only if a successor takes over.
-	default:
+		return err
+	}
+
+	// With graceful restart, the peer keeps the routes if the connection closes without a NOTIFICATION (RFC 4724). That
+	// does not work after an exit while BFD is up, because no process would keep the BFD session alive.
+	peerKeepsRoutes := c.gracefulRestart && (reason == stopRestart || (reason == stopExit && !isBFDUp()))
+	if reason != stopSilent && !peerKeepsRoutes {
 		c.drainAndClose(reason, receiverDone)
 	}
 	return err
@@ -165,7 +163,7 @@ func (c *connection) sendLoop(ctx context.Context, refreshRequested wake.Signal)
 		c.setKeepalive(c.wantedKeepalive())
 		if c.keepalive != oldKeepalive {
 			keepaliveTicker.Reset(c.keepalive)
-			_ = c.writeMessages(packet.NewBGPKeepAliveMessage()) // receiveLoop reports a failed connection
+			_ = c.writeMessages(packet.NewBGPKeepAliveMessage()) // if the connection has failed, receiveLoop reports that
 		}
 
 		select {
@@ -263,8 +261,8 @@ type routeGroup struct {
 	ipv6  bool
 }
 
-// buildUpdates returns the UPDATE messages that advertise or withdraw the routes, and updates c.sent and c.unsent. A
-// route that can no longer be advertised to this peer is withdrawn.
+// buildUpdates returns the UPDATE messages that advertise or withdraw the routes, and records which prefixes the peer
+// then has. A route that can no longer be advertised to this peer is withdrawn.
 func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode sendMode) ([]*packet.BGPMessage, error) {
 	withdrawnByFamily := map[packet.Family][]netip.Prefix{}
 	withdrawIfSent := func(prefix netip.Prefix) {
@@ -275,7 +273,7 @@ func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode send
 		}
 	}
 
-	// Group the routes that can share an UPDATE. The zero handle means that a route is withdrawn.
+	// Group the routes that can share an UPDATE. A route with zero attrs is to be withdrawn.
 	groups := map[routeGroup][]netip.Prefix{}
 	for prefix, attrs := range routes {
 		delete(c.unsendablePrefixes, prefix)
@@ -308,7 +306,7 @@ func (c *connection) buildUpdates(routes map[netip.Prefix]attrsHandle, mode send
 		}
 	}
 
-	// Withdrawals come last, because the new routes may be their replacements.
+	// Send withdrawals last, so that the peer already has any routes that replace the withdrawn ones.
 	for _, prefixes := range withdrawnByFamily {
 		withdrawals, err := buildWithdrawals(prefixes)
 		if err != nil {

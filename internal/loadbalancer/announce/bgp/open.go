@@ -140,8 +140,8 @@ func validateOpen(settings *model.BGPSession, path peerPath, peerOpen *packet.BG
 	return nil
 }
 
-// setKeepalive sets the keepalive interval to wanted, but to no more than a third of the negotiated hold time, which
-// may be shorter than the node's own. If wanted is 0, that third is used.
+// setKeepalive sets the keepalive interval to wanted, capped at a third of the negotiated hold time. If wanted is 0, it
+// uses a third of the hold time.
 func (p *sessionParams) setKeepalive(wanted time.Duration) {
 	p.keepalive = p.holdTime / 3
 	if wanted > 0 {

@@ -28,8 +28,8 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 		return nil, err
 	}
 
-	// The extended format starts with a nonzero length and extendedType, and then uses two bytes for each length instead
-	// of one.
+	// In the extended format (RFC 9072), lengths take two bytes instead of one. It is marked by a nonzero length byte,
+	// followed by extendedType.
 	input := cryptobyte.String(body[fixedLen:])
 	readPrefixed := (*cryptobyte.String).ReadUint8LengthPrefixed
 	if len(input) > 1 && input[0] != 0 && input[1] == extendedType {

@@ -26,7 +26,8 @@ import (
 
 const dialTimeout = 5 * time.Second
 
-// peerPath holds the addresses with which the node currently reaches a peer.
+// peerPath describes how the node currently reaches a BGP peer: the addresses of both ends, and the next hops for
+// routes.
 type peerPath struct {
 	local, remote netip.Addr
 	device        string // the interface or VRF to bind sockets to; may be empty
@@ -154,8 +155,8 @@ func defaultRouterID(cfg *Config) netip.Addr {
 	return netip.AddrFrom4(id)
 }
 
-// selectNextHops chooses the next hops among the addresses of the interface that has p.local, and sets p.onLink. It
-// prefers p.local itself, and then the addresses in nodeAddrs.
+// selectNextHops chooses an IPv4 and an IPv6 next hop from the interface that has the connection's local address. It
+// prefers that address itself, and then one of nodeAddrs. It also sets p.onLink.
 func (p *peerPath) selectNextHops(addrs []netlink.Addr, nodeAddrs []netip.Addr) {
 	const unusableFlags = unix.IFA_F_TEMPORARY | unix.IFA_F_TENTATIVE // for IPv4, IFA_F_TEMPORARY means secondary
 
@@ -183,7 +184,7 @@ func (p *peerPath) selectNextHops(addrs []netlink.Addr, nodeAddrs []netip.Addr) 
 		}
 	}
 
-	// In its own IP family, the connection's local address overrides that choice.
+	// For routes of the connection's own IP family, the next hop is the connection's local address.
 	switch {
 	case !p.local.Is6():
 		p.nextHop4 = p.local // even if it is a loopback address
@@ -202,8 +203,8 @@ func toNetipAddr(a netlink.Addr) netip.Addr {
 	return addr.Unmap()
 }
 
-// dial opens the TCP connection to the peer. The TTL is always 255, regardless of the settings: MetalLB's native
-// speaker also reaches distant peers without ebgpMultiHop, and routers with TTL security accept nothing else.
+// dial opens the TCP connection to the peer. It always uses TTL 255, even without ebgpMultiHop. MetalLB's native
+// speaker also reaches distant peers without that setting, and routers with TTL security require 255.
 func (p peerPath) dial(ctx context.Context, cfg *Config, settings *model.BGPSession) (conn net.Conn, err error) {
 	setPassword := func(fd int) error { return setTCPMD5(fd, p.remote, settings.Password) }
 	dialer := net.Dialer{

@@ -23,9 +23,8 @@ const (
 	withResetLock    = true
 )
 
-// runRollingReset resets the sessions whose settings have changed, as soon as this node gets the cluster-wide reset
-// lock. It holds the lock until the new sessions are up, so the routers always keep the paths through all nodes but
-// one.
+// runRollingReset waits for the cluster-wide reset lock, and then resets the sessions whose settings have changed. It
+// holds the lock until the new sessions are up, so that the routers lose the routes of only one node at a time.
 func (s *Speaker) runRollingReset() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -33,7 +32,8 @@ func (s *Speaker) runRollingReset() {
 	acquired := make(chan func(), 1)
 	go func() { acquired <- s.cfg.AcquireResetLock(ctx) }()
 
-	// Keep polling while waiting for the lock, because a session that fails in the meantime can be replaced right away.
+	// Poll while waiting for the lock: a session that goes down in the meantime has no routes to lose, and can be replaced
+	// without the lock.
 	for {
 		_, anyWaiting := s.replaceOutdatedSessions(withoutResetLock)
 		if !anyWaiting {
@@ -56,8 +56,8 @@ func (s *Speaker) runRollingReset() {
 	release()
 }
 
-// replaceOutdatedSessions replaces the sessions whose negotiated settings have changed, and returns the new sessions.
-// Without the reset lock, sessions that are up are left running; anyWaiting reports whether there are any.
+// replaceOutdatedSessions replaces the sessions whose negotiated settings have changed, and returns the new sessions. A
+// session that is up is replaced only if hasResetLock is true; anyWaiting reports whether one still waits for the lock.
 func (s *Speaker) replaceOutdatedSessions(hasResetLock bool) (replacements []*session, anyWaiting bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

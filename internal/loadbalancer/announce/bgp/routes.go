@@ -53,8 +53,8 @@ func (s *routeSet) filterAdvertised(addr netip.Addr, routes []announce.Route) []
 // setPlanned replaces the planned routes of an address. A removed route is drained if canDrain allows it, and is
 // otherwise withdrawn immediately. It reports whether any route has started draining.
 func (s *routeSet) setPlanned(addr netip.Addr, next []announce.Route, canDrain func(announce.Route) bool) bool {
-	// onChange counts references. So count all new routes here and uncount all old ones below; a route that is in both
-	// sets stays advertised.
+	// The peer tables count references to each route. Add one for every new route here, and remove one for every old route
+	// below, so that a route that is both old and new stays advertised.
 	for _, route := range next {
 		s.onChange(route, routeAdded)
 	}

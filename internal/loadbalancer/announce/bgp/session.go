@@ -44,13 +44,13 @@ type session struct {
 	ctx                context.Context
 	stop               func(stopReason)
 	done               chan struct{}
-	connectTimeChanged wake.Signal // signals that the peer's connect time has changed
+	connectTimeChanged wake.Signal // signals a change of the BGPPeer's connectTime
 	// peerKeepsRoutes is true if the peer agreed to graceful restart on the last connection.
 	peerKeepsRoutes atomic.Bool
 
 	mu   sync.Mutex
 	peer model.BGPPeer // the latest version of the BGPPeer
-	// needsReset is true if the BGPPeer has changed in a way that needs a new session, which waits for the reset lock.
+	// needsReset is true if a change of the BGPPeer requires a new session, but another node may be resetting its own.
 	needsReset      bool
 	status          status.BGPSession
 	bfd             bfdMonitor
@@ -85,7 +85,8 @@ func newSession(cfg *Config, listeners *bfd.Listeners, peer model.BGPPeer) *sess
 	return s
 }
 
-// updatePeer applies the settings of a BGPPeer that can change without a reset, and records whether any others differ.
+// updatePeer applies the BGPPeer settings that can change on a running session. It sets needsReset if other settings
+// have changed too.
 func (s *session) updatePeer(peer model.BGPPeer) {
 	s.mu.Lock()
 	old := s.peer.Session
@@ -145,7 +146,7 @@ func (s *session) reconnectLoop() {
 	delay := minRetryDelay
 	// Until its first connection is established, the session tells the peer that it has restarted (RFC 4724).
 	restarted := true
-	var lastNotification error // the last NOTIFICATION since the session was up
+	var lastNotification error // the peer's last NOTIFICATION; cleared when a connection is established
 
 	for s.ctx.Err() == nil {
 		establishedAt, err := s.connectAndServe(restarted)
@@ -169,7 +170,8 @@ func (s *session) reconnectLoop() {
 			s.mu.Unlock()
 		}
 
-		// After a NOTIFICATION, routers refuse connections for a while. These later errors must not hide the real cause.
+		// After sending a NOTIFICATION, routers refuse connections for a while. Keep the NOTIFICATION in the status, because
+		// it is the real cause.
 		reason := err.Error()
 		if lastNotification != nil && lastNotification != err {
 			reason = lastNotification.Error() + "; since then: " + reason
@@ -205,8 +207,8 @@ func (s *session) connectAndServe(restarted bool) (establishedAt time.Time, err 
 		return time.Time{}, err
 	}
 
-	// As in FRR, ebgpMultiHop selects multihop BFD even if the peer is in the node's subnet. Both sides must make the same
-	// choice, because it determines the port.
+	// As in FRR, ebgpMultiHop selects multihop BFD even if the peer is in the node's subnet. The node and the router must
+	// agree on this, because single-hop and multihop BFD use different ports.
 	multiHop := s.settings.MultiHop || (s.settings.IsIBGP() && !path.onLink)
 	s.bfd.setPath(bfd.Config{
 		Local:    path.local,
@@ -259,8 +261,8 @@ func (s *session) serveConnection(msgConn *messageConn, params *sessionParams) e
 		},
 	}
 
-	// Routes of the IP family that the connection does not run over need another address as their next hop. That address
-	// can change at any time, so watch it.
+	// IPv6 routes on an IPv4 connection, or the reverse, cannot use the connection's local address as their next hop. They
+	// use another address of the node, which can change at any time, so watch it.
 	carriesOtherFamily := s.settings.CarriesFamily(!params.local.Is6())
 	if carriesOtherFamily {
 		pathUpdates := make(chan peerPath)
@@ -295,8 +297,8 @@ func (s *session) markUp(params *sessionParams, numRoutes int, unsentErr error) 
 	s.reportStatus()
 }
 
-// watchBFD calls reportStatus periodically until ctx is canceled. Nothing else would report that BFD stays down while
-// BGP is up, or that it has come up late.
+// watchBFD calls reportStatus periodically until ctx is canceled, because BFD has no callback for coming up late or
+// never.
 func (s *session) watchBFD(ctx context.Context) {
 	for {
 		if err := wake.Sleep(ctx, bfdStartTimeout/4); err != nil {

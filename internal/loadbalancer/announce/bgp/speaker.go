@@ -45,7 +45,7 @@ const drainPeriod = time.Second
 type Config struct {
 	Node  string
 	Netns netns.NS
-	Addrs []netip.Addr // the node's addresses; preferred as next hops for IPv6 routes on an IPv4 session, and vice versa
+	Addrs []netip.Addr // the node's addresses; preferred as next hops for routes of the other IP family
 	// PredecessorDone is closed once the previous process has closed its sessions. The Speaker waits for that, because a
 	// router accepts only one session per address. It is nil if there is no previous process.
 	PredecessorDone <-chan struct{}
@@ -53,8 +53,8 @@ type Config struct {
 	HasSuccessor func() bool
 	// ForwardsAfterExit is true if the node keeps forwarding traffic after this process has exited.
 	ForwardsAfterExit bool
-	// AcquireResetLock blocks until no other node is resetting its sessions, or until ctx is canceled. Other nodes then
-	// wait until done is called. It is nil if there are no other nodes.
+	// AcquireResetLock takes a cluster-wide lock, so that only one node resets its BGP sessions at a time. It blocks until
+	// it has the lock or ctx is canceled; done releases the lock. It is nil if there are no other nodes.
 	AcquireResetLock func(ctx context.Context) (done func())
 	// OnSessionChange is called when a session comes up, or is down for a new reason. It must not block.
 	OnSessionChange func(peer model.ConfigObject, s status.BGPSession)
@@ -130,8 +130,8 @@ func (s *Speaker) Publish(_ context.Context, next *model.Snapshot, held func(mod
 	numPending := len(s.pendingAddrs)
 	s.advertisePending(held)
 
-	// Setting synced lets the sessions send End-of-RIB, which makes the peers drop the previous process's routes. That
-	// must wait if no new address could be programmed, because the previous process's rules may still work.
+	// Once the initial routes are complete, the sessions send End-of-RIB, and the routers drop the previous process's
+	// routes. Postpone that if none of the pending addresses could be programmed, because the old routes may still work.
 	allHeld := numPending > 0 && len(s.pendingAddrs) == numPending
 	if next.LoadBalancing != nil && !allHeld {
 		s.hasInitialRoutes = true
@@ -160,7 +160,7 @@ func (s *Speaker) advertisePending(held func(model.ServiceName) bool) {
 	}
 
 	if len(s.pendingAddrs) == 0 {
-		s.pendingAddrs = map[netip.Addr]bool{} // Go maps never shrink, so ranging over the old one would stay slow
+		s.pendingAddrs = map[netip.Addr]bool{} // Go maps never shrink, so replace this one to keep iteration fast
 	}
 }
 
@@ -185,7 +185,7 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 		time.AfterFunc(drainPeriod, s.withdrawDrainedRoutes)
 	}
 
-	// Store the plan last, so that the next call repeats the work after a panic.
+	// Store the plan last: if the code above panics, the next call then sees the same changes again.
 	s.plan = plan
 }
 
@@ -256,8 +256,8 @@ func (s *Speaker) stopOutdatedSessions(hasResetLock bool) {
 	}
 }
 
-// hasGracefulReplacement reports whether a session will be replaced by one with graceful restart between the same two
-// addresses. The replacement's peer may have another name. The caller must hold s.mu.
+// hasGracefulReplacement reports whether a BGPPeer with graceful restart is about to open a new session between the
+// same two addresses as old. That BGPPeer may have a different name. The caller must hold s.mu.
 func (s *Speaker) hasGracefulReplacement(old *session) bool {
 	return slices.ContainsFunc(s.peers, func(peer model.BGPPeer) bool {
 		getsNewSession := peer.Name == old.peerName || s.sessions[peer.Name] == nil

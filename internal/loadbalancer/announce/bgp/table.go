@@ -28,24 +28,24 @@ type routeAttrs struct {
 // comparisons cheap. The zero value means that there is no route.
 type attrsHandle = unique.Handle[routeAttrs]
 
-// prefixRef records that a BGPAdvertisement requires a prefix to be advertised.
+// prefixRef counts the load balancer addresses for which one BGPAdvertisement needs a prefix to be advertised.
 type prefixRef struct {
 	advertisement *model.BGPAdvertisement
 	draining      bool
-	numAddrs      int // the number of addresses that need the prefix; several if it is an aggregate
+	numAddrs      int // more than 1 if the prefix is an aggregate
 }
 
 // peerTable holds the routes that one peer should have (its Adj-RIB-Out). The Speaker edits it with adjustRoute and
 // commitChanges. The connection collects the changes at its own pace, so a slow peer does not block anything else.
 type peerTable struct {
 	refsByPrefix  map[netip.Prefix][]prefixRef
-	dirtyPrefixes []netip.Prefix // the prefixes whose claims have changed since the last commit
+	dirtyPrefixes []netip.Prefix // the prefixes whose references have changed since the last commitChanges
 	updated       wake.Signal    // wakes the connection
 
 	mu               sync.Mutex // guards the fields below, which the connection reads
 	routes           map[netip.Prefix]attrsHandle
 	unsentChanges    map[netip.Prefix]attrsHandle // changes since the last takeChanges; nil while there is no connection
-	hasInitialRoutes bool                         // all initial routes are present
+	hasInitialRoutes bool
 }
 
 func newPeerTable() *peerTable {
@@ -86,8 +86,8 @@ func (t *peerTable) adjustRoute(route announce.Route, delta int) {
 	t.dirtyPrefixes = append(t.dirtyPrefixes, route.Prefix)
 }
 
-// commitChanges makes all adjustments visible to the connection at once. synced tells it that all initial routes are
-// present.
+// commitChanges makes all calls of adjustRoute visible to the connection at once. If synced is true, the table has all
+// its initial routes, and the connection may send End-of-RIB.
 func (t *peerTable) commitChanges(synced bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +98,7 @@ func (t *peerTable) commitChanges(synced bool) {
 			continue
 		}
 
-		// The zero handle means that the prefix has no claims left, and is withdrawn.
+		// Zero attrs mean that no address needs the prefix any more.
 		if attrs == (attrsHandle{}) {
 			delete(t.routes, prefix)
 		} else {
@@ -142,8 +142,8 @@ func (t *peerTable) stopTracking() {
 	t.unsentChanges = nil
 }
 
-// mergePrefixRefs combines all claims on one prefix into the attributes of a single route. The route is draining only if
-// all claims are; otherwise the draining claims are ignored. Without claims it returns the zero attrsHandle.
+// mergePrefixRefs combines the attributes of all BGPAdvertisements that need one prefix. The route is draining only if
+// all references are; otherwise the draining ones are ignored. Without references, the result is zero.
 func mergePrefixRefs(claims []prefixRef) attrsHandle {
 	if len(claims) == 0 {
 		return attrsHandle{}
