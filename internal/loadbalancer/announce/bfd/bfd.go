@@ -56,8 +56,8 @@ const (
 	StopSilently StopMode = iota
 	// StopAdminDown tells the peer that BFD is disabled, which is not a failure (RFC 5882, 3.2).
 	StopAdminDown
-	// StopForHandover raises the transmit interval, so that the peer waits until the next session takes this one over.
-	// StopAdminDown cannot be used for this, because BIRD 2.0 treats it as a failure.
+	// StopForHandover tells the peer to expect packets less often, so that a new session can resume this one before the
+	// peer detects a failure. StopAdminDown is not suitable for that, because BIRD 2.0 treats it as a failure.
 	StopForHandover
 )
 
@@ -77,8 +77,8 @@ func (s *Session) run() {
 
 	machine := newStateMachine(s.cfg.Profile, rand.Uint32()|1) // the discriminator must not be 0
 
-	// Let the peer send first. It may still have a session with the previous process, which our first packet would take
-	// down.
+	// Let the peer send first. It may still have a BFD session with the previous process, and a packet from this new
+	// session would take that one down.
 	transmitTimer := time.NewTimer(max(minFirstPacketDelay, 2*s.cfg.Profile.Receive))
 	defer transmitTimer.Stop()
 

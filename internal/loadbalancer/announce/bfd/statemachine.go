@@ -20,10 +20,10 @@ const (
 	handoverInterval = 5 * time.Second
 )
 
-// Arguments for nextPacket.
+// Values for the final parameter of nextPacket.
 const (
 	withoutFinalBit = false
-	withFinalBit    = true // the reply to a packet with the Poll bit
+	withFinalBit    = true // for the reply to a packet with the Poll bit
 )
 
 // stateMachine holds the state variables of a BFD session (RFC 5880, 6.8). It performs no I/O.
@@ -32,9 +32,9 @@ type stateMachine struct {
 	discriminator    uint32
 	state            packet.StateType
 	diagnostic       packet.DiagnosticType
-	hasSentPacket    bool             // at least one packet has been sent
-	awaitingFinalBit bool             // the peer has not confirmed the new interval yet
-	lastPeerPacket   packet.BFDHeader // the last packet received from the peer
+	hasSentPacket    bool
+	awaitingFinalBit bool // the peer has not yet confirmed a new transmit interval
+	lastPeerPacket   packet.BFDHeader
 }
 
 func newStateMachine(profile model.BFDProfile, discriminator uint32) *stateMachine {
@@ -100,8 +100,8 @@ func (m *stateMachine) resumeSession(p packet.BFDHeader) {
 	}
 }
 
-// prepareStop sets the state for the last packets of the session. A handover is only possible while the session is up;
-// in all other cases the session goes to AdminDown.
+// prepareStop sets the state that the session's last packets report. That is AdminDown, unless the session is up and is
+// being handed over to a new session.
 func (m *stateMachine) prepareStop(mode StopMode) {
 	if mode == StopForHandover && m.state == packet.StateUp {
 		m.profile.Transmit = max(m.profile.Transmit, handoverInterval)
@@ -147,7 +147,7 @@ func (m *stateMachine) handlePacket(p packet.BFDHeader) (failure error) {
 		p.State == packet.StateUp && m.state == packet.StateInit:
 		m.state = packet.StateUp
 		m.diagnostic = packet.DiagnosticNoDiagnostic
-		// The transmit interval may be shorter while the session is up, and the peer must confirm that change.
+		// A session that is up may send faster. Start a Poll sequence, so that the peer confirms the new interval.
 		m.awaitingFinalBit = true
 	}
 	return nil
