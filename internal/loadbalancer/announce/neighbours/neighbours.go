@@ -20,8 +20,8 @@ import (
 
 const (
 	probeInterval = time.Minute
-	// claimTTL is how long an address must go unanswered before it counts as free. It is long because phones sleep for
-	// minutes.
+	// claimTTL is how long an address stays in use after its owner has last answered a probe. It is long, because phones
+	// sleep for minutes.
 	claimTTL = 15 * time.Minute
 )
 
