@@ -14,15 +14,16 @@ import (
 // addresses overlap a pool.
 type allocator struct {
 	config           *model.LoadBalancing
-	unavailableAddrs map[netip.Addr]string // addresses that no Service can get, each with a description of its user
-	// reservations lists the Services that have an address in their externalIPs, or in a status that minato does not own.
+	unavailableAddrs map[netip.Addr]string // addresses that no Service can get, each with who uses it, as in "node a"
+	// reservations lists, for each address, the Services that use it without having been assigned it: as an externalIP, or
+	// in a status that another load balancer has written.
 	reservations  map[netip.Addr][]*model.Service
 	podCIDRs      map[netip.Prefix]string   // pod CIDRs that overlap a pool, each with the name of its node
 	holdersByAddr map[netip.Addr][]*request // the Services that each address is assigned to
 
-	requests          map[model.ServiceName]*request // every Service in reservations or holders
+	requests          map[model.ServiceName]*request // every Service that has an assigned or reserved address
 	addrsBySharingKey map[string][]netip.Addr        // the assigned addresses that have a sharing key
-	assignedCounts    map[PoolFamily]int             // number of assigned addresses
+	assignedCounts    map[PoolFamily]int
 	freeAddrSearches  map[searchKey]*searchState
 }
 
@@ -103,8 +104,9 @@ func (a *allocator) addReservation(addr netip.Addr, svc *model.Service) {
 	slices.SortFunc(a.reservations[addr], func(x, y *model.Service) int { return x.Name.Compare(y.Name) })
 }
 
-// checkReservations returns a problem if another Service lists addr in its externalIPs or in a foreign status, and the
-// zero Finding otherwise. Anybody can list any address, so this is ignored once the address is assigned.
+// checkReservations returns a problem if another Service uses addr as an externalIP, or got it from another load
+// balancer. Reservations do not apply to an address that is already assigned, because any Service can list any
+// externalIP.
 func (a *allocator) checkReservations(req *request, addr netip.Addr) model.Finding {
 	if len(a.holdersByAddr[addr]) > 0 {
 		return model.Finding{}
@@ -122,9 +124,9 @@ func (a *allocator) checkReservations(req *request, addr netip.Addr) model.Findi
 	return model.Finding{}
 }
 
-// allocateAll assigns addresses in three passes. First Services keep their current addresses, then they get the
-// addresses that they request, and then the rest get any free address. Each pass starts with the oldest Service, so a
-// newer one never takes an address from it.
+// allocateAll assigns addresses in three passes: Services first keep their current addresses, then get the addresses
+// that they request, and finally get any free address. Each pass starts with the oldest Service, so that it wins any
+// conflict.
 func (a *allocator) allocateAll(requests []*request) {
 	byAge := slices.Clone(requests)
 	slices.SortFunc(byAge, compareRequests)
@@ -140,7 +142,7 @@ func (a *allocator) allocateAll(requests []*request) {
 	runAllocationPass(byAge, a.assignFromPools)
 }
 
-// runAllocationPass calls assign for every IP family of the requests that has no address yet.
+// runAllocationPass calls assign for each IP family of each request, unless that family already has an address.
 func runAllocationPass(requests []*request, assign func(*request, *familyRequest)) {
 	for _, req := range requests {
 		for i := range req.families {
@@ -162,11 +164,11 @@ func (a *allocator) keepCurrentAddr(req *request, family *familyRequest) {
 	pool := a.config.PoolByAddr(addr)
 	switch {
 	case a.config.Problem != "" && len(a.config.Pools) == 0:
-		family.assignedAddr = addr // without a valid configuration, any address may be correct
+		family.assignedAddr = addr // the pools are unknown, so do not release anything
 	case family.requestedAddr.IsValid() && family.requestedAddr != addr:
 		family.releaseReason = fmt.Sprintf("the Service now asks for %s instead of %s", family.requestedAddr, addr)
 	case pool == nil && a.config.Problem != "":
-		family.assignedAddr = addr // its pool may be the one with the error
+		family.assignedAddr = addr // the address's pool may be missing only because of the configuration error
 	case pool == nil:
 		family.releaseReason = fmt.Sprintf("%s is in no pool any more", addr)
 	case pool.RefusalReason(req.svc) != "":
@@ -194,7 +196,7 @@ func (a *allocator) assignRequested(req *request, family *familyRequest) {
 	case len(a.config.Pools) == 0:
 		family.problem = allocationProblemf("%s", a.describeConfigError())
 	case pool == nil || pool.Replaced:
-		// A replaced pool only serves the Services that already have its addresses.
+		// A pool that other pools have superseded (Replaced) assigns no new addresses.
 		advice := "add it to a pool that this Service may use"
 		if ranges := a.describeRanges(req.svc, family.ipv6, ""); ranges != "" {
 			advice = "ask for an address in " + ranges + ", or add it to a pool"
@@ -262,7 +264,7 @@ func (a *allocator) findSharedAddr(req *request, ipv6 bool) (lowest netip.Addr, 
 		if addr.Is6() != ipv6 || !a.canShare(req, addr, pool) {
 			continue
 		}
-		// Some addresses could be shared, but only by a Service that requests them explicitly.
+		// Skip the addresses that a Service may share only if it requests them explicitly.
 		if a.holderInOtherNamespace(req.svc, addr) != nil || a.requiresExplicitRequest(addr, pool) {
 			continue
 		}
@@ -316,8 +318,8 @@ func isBuggyIP(addr netip.Addr) bool {
 	return lastByte == 0 || lastByte == 255
 }
 
-// requiresExplicitRequest reports whether addr is an address of the Kubernetes API, which is assigned only to a Service
-// that requests it. Requesting a pool that contains only this address counts as requesting the address.
+// requiresExplicitRequest reports whether a Service gets addr only by asking for it, because the Kubernetes API is
+// served at that address. Asking for a pool that contains only addr, and has autoAssign off, also counts.
 func (a *allocator) requiresExplicitRequest(addr netip.Addr, pool *model.Pool) bool {
 	if !slices.Contains(a.config.APIAddrs, addr) {
 		return false

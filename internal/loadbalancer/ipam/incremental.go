@@ -16,23 +16,24 @@ type ServiceSet = map[model.ServiceName]bool
 type IncrementalAllocator struct {
 	lastSnapshot      *model.Snapshot
 	allocator         *allocator
-	servicesToRevisit ServiceSet // Services whose decision may change even if the Service does not
+	servicesToRevisit ServiceSet // Services that the next call must revisit even if they do not change
 }
 
-// Next returns a Plan for s, or nil if no address may be assigned or released. The Plan lists only the decisions that
-// may have changed, that have a Problem or that must be written, and those for the Services in include.
+// Next returns a Plan for s, or nil if no address may be assigned or released. The Plan is partial. It covers the
+// Services in include, and those whose decision may have changed, has a Problem, or still has to be written.
 //
 // edited lists Services that were just edited. If Services can no longer share an address, the edited ones lose it,
 // regardless of their age.
 func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments, edited, include ServiceSet) *Plan {
 	config := s.LoadBalancing
 	last := ia.lastSnapshot
-	ia.lastSnapshot = nil // after a panic, the next call starts from scratch
+	ia.lastSnapshot = nil // restored at the end, so that the call after a panic starts from scratch
 	if config == nil || config.OtherLoadBalancer != "" {
 		return nil
 	}
 
-	// Decide which Services to revisit. Those that were just edited or written are revisited in the next call too.
+	// Decide which Services to revisit. A Service that was just edited, or whose status was just written, is revisited
+	// both now and in the next call.
 	dirty := ia.syncAllocator(last, s)
 	ia.servicesToRevisit = ServiceSet{}
 	maps.Copy(ia.servicesToRevisit, edited)
@@ -46,7 +47,7 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 		Revision: s.Revision,
 		Warnings: slices.Concat(config.Notes, checkNodeNetworks(config), checkInterfaceNetworks(s)),
 	}
-	// Take these Services out of the allocator, and allocate their addresses again.
+	// Remove the dirty Services from the allocator, and allocate their addresses again.
 	services := ia.releaseServices(s, recent, dirty)
 	if len(config.Pools) == 0 && config.Problem == "" {
 		plan.Decisions = decideWithoutPools(config, services, recent)
@@ -67,8 +68,9 @@ func (ia *IncrementalAllocator) Next(s *model.Snapshot, recent RecentAssignments
 	return plan
 }
 
-// syncAllocator returns the Services to revisit in s: the pending ones, and those that changed since last. If last is
-// nil or the pools are affected, it replaces the allocator and returns all relevant Services.
+// syncAllocator returns the Services to revisit: those left over from the previous call, and those that differ between
+// last and s. If last is nil or a change affects the pools, it starts a new allocator, and returns every Service that
+// needs or uses an address.
 func (ia *IncrementalAllocator) syncAllocator(last, s *model.Snapshot) ServiceSet {
 	var changes model.Changes
 	if last != nil {
@@ -115,7 +117,8 @@ func (ia *IncrementalAllocator) releaseServices(
 		withoutEndpoints.Slices = nil
 		services = append(services, &withoutEndpoints)
 
-		// Also release the Services that share an address with this one, because their ages decide which of them keep it.
+		// Revisit the Services that share an address with this one too, because a conflict is resolved by comparing their
+		// ages.
 		for _, addr := range recent.statusAddrs(svc) {
 			for _, holder := range ia.allocator.holdersByAddr[addr] {
 				if !dirty[holder.svc.Name] {
@@ -136,7 +139,7 @@ func (ia *IncrementalAllocator) decideServices(
 	var decisions []Decision
 	var requests []*request
 	for _, svc := range services {
-		// An empty request is enough for an unmanaged Service. It only lets releaseService undo the reservations.
+		// An unmanaged Service gets an empty request, so that releaseService can later remove its reservations.
 		req := &request{svc: svc}
 		switch {
 		case !a.config.Serves(svc):

@@ -41,7 +41,7 @@ type Plan struct {
 	AssignedCounts map[PoolFamily]int // number of addresses in use once all decisions are written
 }
 
-// PoolFamily identifies the addresses of one IP family in the pools that one object configures.
+// PoolFamily identifies the IPv4 or the IPv6 addresses of one configuration object, such as an IPAddressPool.
 type PoolFamily struct {
 	Object model.ConfigObject
 	IPv6   bool
@@ -85,8 +85,9 @@ func (r RecentAssignments) statusAddrs(svc *model.Service) []netip.Addr {
 	return svc.LoadBalancerAddrs
 }
 
-// decideWithoutPools returns the decisions for a cluster that has no pools. It releases only the addresses that minato
-// assigned. Services without an address wait for another load balancer, or for a pool if config has Advice.
+// decideWithoutPools returns the decisions for a cluster that has no pools. It releases the addresses that minato has
+// assigned. It reports the missing pool as a problem only if config.Advice is set; otherwise another load balancer may
+// serve the Services.
 func decideWithoutPools(config *model.LoadBalancing, services []*model.Service, recent RecentAssignments) []Decision {
 	var decisions []Decision
 	for _, svc := range services {
@@ -120,7 +121,7 @@ func SameAllocationInputs(a, b *model.Service) bool {
 	return reflect.DeepEqual(allocationInputs(a), allocationInputs(b))
 }
 
-// allocationInputs returns a copy of svc without the fields that change with its endpoints or are irrelevant here.
+// allocationInputs returns a copy of svc without the fields that do not affect allocation, such as its endpoints.
 func allocationInputs(svc *model.Service) model.Service {
 	inputs := *svc
 	inputs.Slices = nil
@@ -129,8 +130,8 @@ func allocationInputs(svc *model.Service) model.Service {
 	return inputs
 }
 
-// SharingChanged reports whether an update of a Service affects which other Services it can share an address with. The
-// Service need not have an address yet, because a status write may be in flight.
+// SharingChanged reports whether an update of a Service affects which other Services it can share an address with. It
+// also applies to a Service whose status has no address, because one may just have been assigned.
 func SharingChanged(old, updated *model.Service) bool {
 	if old == nil || updated == nil || old.Type != model.TypeLoadBalancer {
 		return false
@@ -141,8 +142,8 @@ func SharingChanged(old, updated *model.Service) bool {
 		old.DSR != updated.DSR
 }
 
-// isIrrelevantToAllocation reports whether a Service, which may be nil, neither needs an address nor uses one that may be in a
-// pool.
+// isIrrelevantToAllocation reports whether a Service neither needs a load balancer address, nor has one or an
+// externalIP. svc may be nil.
 func isIrrelevantToAllocation(svc *model.Service) bool {
 	if svc == nil {
 		return true

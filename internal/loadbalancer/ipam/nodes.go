@@ -7,8 +7,8 @@ import (
 	"minato/internal/model"
 )
 
-// NodeChangesAffectPlan reports whether changes to nodes can change a Plan. That is the case only if a node's addresses
-// or pod CIDRs overlap a pool, or if the pools are checked against that node's interfaces.
+// NodeChangesAffectPlan reports whether changes to nodes can change a Plan. A node matters only if its addresses or pod
+// CIDRs overlap a pool, or if it is the node whose networks the pools are compared with.
 func NodeChangesAffectPlan(config *model.LoadBalancing, changes []model.NodeChange) bool {
 	if config == nil {
 		return false

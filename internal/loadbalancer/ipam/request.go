@@ -13,18 +13,18 @@ import (
 type request struct {
 	svc           *model.Service
 	statusAddrs   []netip.Addr
-	wasJustEdited bool // the Service loses any sharing conflict; see IncrementalAllocator.Next
+	wasJustEdited bool // the Service loses its address if it can no longer share it, even if it is older
 	families      []familyRequest
 }
 
 // familyRequest holds the allocation state of one IP family of a Service.
 type familyRequest struct {
 	ipv6          bool
-	requestedAddr netip.Addr // invalid if any address will do
-	currentAddr   netip.Addr // the address in the status; invalid if there is none
-	assignedAddr  netip.Addr // invalid until an address is assigned
+	requestedAddr netip.Addr // zero if the Service requests no specific address
+	currentAddr   netip.Addr // the address in the status; zero if there is none
+	assignedAddr  netip.Addr // zero until an address is assigned
 	pool          string
-	releaseReason string        // why the Service cannot keep current
+	releaseReason string        // why the Service cannot keep currentAddr
 	problem       model.Finding // why no address is assigned
 }
 
@@ -54,21 +54,21 @@ func (r *request) toDecision() Decision {
 			d.Addrs = append(d.Addrs, family.assignedAddr)
 			d.Pool = cmp.Or(d.Pool, family.pool)
 		}
-		// A Service may get its old address back in a later pass, and has then released nothing.
+		// A later allocation pass may have assigned the same address again. The Service has then released nothing.
 		if family.releaseReason != "" && family.assignedAddr != family.currentAddr {
 			releaseReasons = append(releaseReasons, family.releaseReason)
 		}
 	}
 	d.ReleaseReason = strings.Join(releaseReasons, "; ")
 
+	// A Service that requests no specific address is satisfied with one of its IP families, as for PreferDualStack.
+	isSatisfied := len(d.Addrs) > 0 && len(r.svc.LoadBalancer.Addrs) == 0
 	switch {
 	case r.svc.LoadBalancer.Problem != "":
 		d.Problem = allocationProblemf("%s", r.svc.LoadBalancer.Problem)
 	case len(r.families) == 0:
 		d.Problem = allocationProblemf("the Service has no clusterIP")
-	case len(d.Addrs) > 0 && len(r.svc.LoadBalancer.Addrs) == 0:
-		// A dual-stack Service can do without a family that no pool has (PreferDualStack).
-	default:
+	case !isSatisfied:
 		d.Problem = r.joinFamilyProblems()
 	}
 
@@ -84,7 +84,8 @@ func (r *request) joinFamilyProblems() model.Finding {
 			continue
 		}
 
-		// Keep the advice of the last problem as the fix, and put the earlier problems in front of its text.
+		// A Finding has only one Fix. So keep the last problem's Fix, and prepend the earlier problems, with their fixes, as
+		// text.
 		previous := joined.String()
 		joined = family.problem
 		if previous != "" {

@@ -18,7 +18,7 @@ type searchKey struct {
 // however many Services come and go.
 type searchState struct {
 	nextAddr      netip.Addr   // where the scan resumes; invalid once it has passed the end of the address space
-	releasedAddrs []netip.Addr // addresses that were released after the scan passed them, in search order
+	releasedAddrs []netip.Addr // addresses before nextAddr that have become free again, in search order
 }
 
 // compareAddrs orders two addresses in the direction of the search.
@@ -62,7 +62,7 @@ func (a *allocator) searchRange(key searchKey) (netip.Addr, bool) {
 		a.freeAddrSearches[key] = state
 	}
 
-	// A returned address is not consumed here. The next search skips it if it has been assigned by then.
+	// The address stays in the list when it is returned. If it gets assigned, the next search removes it.
 	for len(state.releasedAddrs) > 0 {
 		if addr := state.releasedAddrs[0]; a.isFree(addr, key.pool) {
 			return addr, true
@@ -96,7 +96,7 @@ func (a *allocator) isFree(addr netip.Addr, pool *model.Pool) bool {
 	return a.checkAssignable(addr, pool).Text == "" && !a.requiresExplicitRequest(addr, pool)
 }
 
-// markReleased makes addr available again to the searches that have already passed it.
+// markReleased lets the searches that have already scanned past addr find it again.
 func (a *allocator) markReleased(addr netip.Addr) {
 	for key, state := range a.freeAddrSearches {
 		passed := !state.nextAddr.IsValid() || key.compareAddrs(addr, state.nextAddr) < 0
@@ -128,7 +128,7 @@ func (a *allocator) releaseService(name model.ServiceName) {
 		}
 	}
 
-	// Try all addresses that the Service could have reserved. Removing a reservation that it does not have is harmless.
+	// Remove the Service's reservations from every address that it lists. This is harmless for an address without one.
 	reserved := slices.Clone(req.svc.LoadBalancerAddrs)
 	for _, frontend := range req.svc.Frontends {
 		reserved = append(reserved, frontend.Addr.Addr())

@@ -28,7 +28,8 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 		}
 	}
 
-	// Services that can be announced from the same nodes may share. Otherwise both need direct server return.
+	// Services with the same traffic policy, and with the same selector if it is Local, can be served by the same node.
+	// Any other pair needs direct server return.
 	if announcingNodesKey(svc) == announcingNodesKey(other) {
 		return model.Finding{}
 	}
@@ -38,7 +39,8 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 				"return (%s=true, without session affinity)", model.DSRAnnotation)
 	}
 
-	// The announcing node may have no pod of the newer Service, so all its ports must be passed on to other nodes.
+	// The announcing node is chosen for the older Service's pods. The newer Service may have no pod there, so it depends
+	// on direct server return for all its ports, which works only for TCP.
 	newer := svc
 	if svc.CompareAge(other) < 0 {
 		newer = other
@@ -51,7 +53,7 @@ func checkSharing(svc, other *model.Service, addr netip.Addr) model.Finding {
 	return model.Finding{}
 }
 
-// announcingNodesKey returns a string that is equal for Services that can be announced from the same nodes.
+// announcingNodesKey returns a string that is equal for two Services if the same nodes can announce both.
 func announcingNodesKey(svc *model.Service) string {
 	if svc.ExternalTrafficPolicy == model.Local {
 		return "Local " + svc.Selector
@@ -64,9 +66,9 @@ func (a *allocator) canShare(req *request, addr netip.Addr, pool *model.Pool) bo
 	return isEligiblePool(pool, req.svc) && a.checkConflicts(req, addr, pool).Text == ""
 }
 
-// holderInOtherNamespace returns a Service of another namespace that holds addr, if svc has externalTrafficPolicy
-// Local. Equal selectors match different pods in different namespaces, for example when both install the same chart. So
-// such Services share an address only if they request it explicitly.
+// holderInOtherNamespace returns a Service that has addr and is in another namespace than svc. It returns nil unless
+// svc has externalTrafficPolicy Local. Such Services share an address only on explicit request, because the same
+// selector matches different pods in each namespace.
 func (a *allocator) holderInOtherNamespace(svc *model.Service, addr netip.Addr) *model.Service {
 	if svc.ExternalTrafficPolicy != model.Local {
 		return nil
@@ -79,8 +81,8 @@ func (a *allocator) holderInOtherNamespace(svc *model.Service, addr netip.Addr) 
 	return nil
 }
 
-// sharingHint returns extra advice for a Service without an address, if it could share one with another namespace by
-// requesting it explicitly.
+// sharingHint returns advice for a Service that got no address, if it could share the address of a Service in another
+// namespace by requesting that address.
 func (a *allocator) sharingHint(req *request, family *familyRequest) string {
 	addrs := a.addrsBySharingKey[req.svc.LoadBalancer.SharingKey]
 	for _, addr := range slices.SortedFunc(slices.Values(addrs), netip.Addr.Compare) {

@@ -9,10 +9,10 @@ import (
 )
 
 // ExplainOutsideSubnet explains why machines on the LAN cannot reach a load balancer address directly, and what to do
-// about it. The results are empty if they can.
+// about it. The results are empty if they can reach it.
 //
-// formerNetworks lists the networks that this machine has left. stranded is true if the address was reachable until the
-// machine moved to another network. Otherwise the address may be routed to a node on purpose.
+// formerNetworks lists the networks to which this machine used to be connected. stranded is true if the address became
+// unreachable because the machine moved to another network. If it is false, the address may be routed on purpose.
 func ExplainOutsideSubnet(
 	config *model.LoadBalancing, formerNetworks []netip.Prefix, addr netip.Addr,
 ) (reason, advice string, stranded bool) {
@@ -38,9 +38,8 @@ func ExplainOutsideSubnet(
 	return reason + ", so it needs a route to a node", fmt.Sprintf("add one, or change pool %q", pool.Name), false
 }
 
-// checkInterfaceNetworks returns a warning for each pool range that is outside the networks of the node that allocates
-// addresses. It skips BGP pools, and pools that only other nodes announce, because those nodes may have other
-// interfaces.
+// checkInterfaceNetworks warns about each pool range that is outside the networks of the node on which the allocator
+// runs. It skips BGP pools, and pools that this node does not announce, because other nodes may be on other networks.
 func checkInterfaceNetworks(s *model.Snapshot) []model.ConfigNote {
 	links := s.LoadBalancing.AllocatorNetworks
 	if links == nil {
