@@ -22,7 +22,7 @@ import (
 type Check struct {
 	Service    model.ServiceName
 	Port       uint16
-	IPv4, IPv6 int // ready endpoints of the family on this node, each address counted once
+	IPv4, IPv6 int // the number of distinct ready endpoint addresses on this node, per IP family
 }
 
 // Plan holds the Checks of a node. It is immutable; a nil Plan has none.
@@ -70,11 +70,11 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 	addrs := map[netip.Addr]bool{}
 	for _, port := range svc.Ports {
 		if svc.HasShares(port.Name) && len(svc.Shares) < len(svc.Ports) {
-			continue // every node serves a port that leads to other Services, so only the other ports count
+			continue // ports that forward to other Services' endpoints count only if the Service has no other ports
 		}
 
 		for _, ip := range svc.ClusterIPs {
-			// The ClusterIP only selects the IP family; the frontend stands for traffic from the load balancer.
+			// Select the backends for traffic from the load balancer. The ClusterIP is used only to choose the IP family.
 			frontend := model.Frontend{
 				Addr:     netip.AddrPortFrom(ip, port.Port),
 				Protocol: port.Protocol,
@@ -82,11 +82,11 @@ func planService(svc *model.Service, node *model.Node) (check Check, ok bool) {
 				PortName: port.Name,
 			}
 			selection := model.Select(svc, frontend, node, model.Outside)
+			if selection.Fallback {
+				continue // the backends are all terminating
+			}
 			for _, b := range selection.Backends {
-				// Fallback means that the backends are terminating, and these do not count.
-				if !selection.Fallback {
-					addrs[b.Addr.Addr()] = true
-				}
+				addrs[b.Addr.Addr()] = true
 			}
 		}
 	}
