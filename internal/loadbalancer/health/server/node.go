@@ -127,8 +127,8 @@ func (s *Server) metricsHandler() http.Handler {
 	return mux
 }
 
-// withLoopback returns addrs plus the loopback address of each IP family in addrs, because local processes expect
-// kube-proxy there.
+// withLoopback returns addrs plus the loopback address of each of their IP families, because local clients expect
+// kube-proxy's ports on localhost.
 func withLoopback(addrs []netip.Addr) []netip.Addr {
 	result := slices.Clone(addrs)
 	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
@@ -150,8 +150,7 @@ func (s *Server) serveWithRetry(ctx context.Context, addrs []netip.Addr, port ui
 	retryDelay := 10 * time.Second
 	nextWarnAt := time.Now()
 	if s.cfg.Sockets.HasPredecessor() {
-		// The previous process may hold the port on other addresses, but will release it soon. Retry quickly, and do not
-		// warn at first.
+		// The previous process may still listen on this port, but will release it soon. Retry quickly, and delay the warning.
 		nextWarnAt = nextWarnAt.Add(retryDelay)
 		retryDelay = 20 * time.Millisecond
 	}

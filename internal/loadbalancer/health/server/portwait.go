@@ -10,7 +10,7 @@ import (
 // signal when a port is released, so they have to poll. They take turns, which keeps the cost constant for any number
 // of ports. An exiting process releases all its ports together, so after one success all waiters retry at once.
 type portWaiter struct {
-	ticker *time.Ticker // each tick wakes one waiter; costs nothing without waiters
+	ticker *time.Ticker // each tick lets one waiting goroutine retry its port
 
 	mu        sync.Mutex
 	portFreed chan struct{}

@@ -111,7 +111,7 @@ func New(cfg Config) *Server {
 // Name returns the name of the component in status reports.
 func (s *Server) Name() string { return "health" }
 
-// Withdraw closes the ports that are not in next, and lowers all weights that are higher than in next.
+// Withdraw closes the health check ports that next no longer has, and stops counting the endpoints that next removes.
 func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,7 +127,7 @@ func (s *Server) Withdraw(ctx context.Context, next *model.Snapshot) error {
 			s.closePort(name)
 			continue
 		}
-		// Endpoints that are added must not count until Publish, when they are programmed.
+		// Only lower the endpoint count. New endpoints are counted in Publish, after they have been programmed.
 		lowered := check.Min(*p.check.Load())
 		p.check.Store(&lowered)
 	}
@@ -161,12 +161,12 @@ func (s *Server) nodePortAddrs(node *model.Node) []netip.Addr {
 	addrs := withLoopback(node.Addrs)
 	switch {
 	case node.KubeProxy == nil:
-		// Only minato-agent has kube-proxy settings. Other nodes use the addresses in the Node object.
+		// Only minato-agent knows kube-proxy's --nodeport-addresses. Other nodes serve at the addresses of the Node object.
 	case len(node.NodePortRanges()) == 0:
 		// Without --nodeport-addresses, all addresses serve NodePorts.
 		return []netip.Addr{netip.IPv6Unspecified()} // accepts IPv4 too
 	default:
-		// The ranges may select any address of the host, not only those in the Node object.
+		// --nodeport-addresses may match any address of the host, not only those in the Node object.
 		err := s.cfg.Netns.Do(func() (err error) {
 			addrs, err = netns.HostAddrs()
 			return err
