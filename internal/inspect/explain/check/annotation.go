@@ -37,13 +37,13 @@ func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
 	return g.IgnoredAnnotations.Infrastructure
 }
 
-// skipCopiedAnnotations marks annotation errors that a Service inherits from its Gateway as already reported, because
+// suppressInheritedAnnotationErrors marks annotation errors that a Service inherits from its Gateway as already reported, because
 // they must be fixed in the Gateway.
-func (c *checker) skipCopiedAnnotations() {
+func (c *checker) suppressInheritedAnnotationErrors() {
 	for g := range c.Snapshot.GatewayAPI.Gateways.Values() {
 		service := model.ObjectRef{Kind: "Service", ObjectName: model.GatewayService(g.Ref.ObjectName)}
 		for _, f := range infrastructureAnnotationErrors(g) {
-			c.reported[facts.ThirdPartyProblem{Finding: f, Object: service, Field: metadataAnnotationsField}] = true
+			c.reportedProblems[facts.ThirdPartyProblem{Finding: f, Object: service, Field: metadataAnnotationsField}] = true
 		}
 	}
 }

@@ -17,11 +17,11 @@ import (
 // checker holds the state of one Run, and collects its findings.
 type checker struct {
 	*cause.Cluster
-	report              Report
-	noBackendReasons    map[model.ServiceName]string // why a Service has no backend at all
-	reported            map[facts.ThirdPartyProblem]bool
-	listedUnchecked     map[string]bool // the lines already in report.NotChecked
-	hasProxyByNamespace map[string]bool // caches whether an Ingress controller may run in a namespace
+	report                   Report
+	noBackendReasons         map[model.ServiceName]string // why a Service has no backend at all
+	reportedProblems         map[facts.ThirdPartyProblem]bool
+	uncheckedLines           map[string]bool // the lines already in report.NotChecked
+	namespacesWithController map[string]bool // caches whether an Ingress controller may run in a namespace
 
 	policies *policy.Evaluator // nil if pods are not known
 }
@@ -30,12 +30,12 @@ type checker struct {
 // assume no particular client. The cost per object does not grow with the number of objects.
 func Run(w explain.World, namespace string) Report {
 	c := &checker{
-		Cluster:             cause.New(w),
-		report:              Report{Namespace: namespace, Findings: []Entry{}},
-		noBackendReasons:    map[model.ServiceName]string{},
-		listedUnchecked:     map[string]bool{},
-		hasProxyByNamespace: map[string]bool{},
-		reported:            map[facts.ThirdPartyProblem]bool{},
+		Cluster:                  cause.New(w),
+		report:                   Report{Namespace: namespace, Findings: []Entry{}},
+		noBackendReasons:         map[model.ServiceName]string{},
+		uncheckedLines:           map[string]bool{},
+		namespacesWithController: map[string]bool{},
+		reportedProblems:         map[facts.ThirdPartyProblem]bool{},
 	}
 
 	// Skip the details that cost an API request or a search per object.
@@ -46,7 +46,7 @@ func Run(w explain.World, namespace string) Report {
 		c.checkThirdPartyPolicies(namespace)
 	}
 
-	c.skipCopiedAnnotations()
+	c.suppressInheritedAnnotationErrors()
 	services := w.Snapshot.Services()
 	svcCheck := newServiceCheck(c)
 	if namespace != "" {
@@ -110,8 +110,8 @@ func (c *checker) addFinding(code model.Code, severity Severity, kind string, na
 // addUnchecked records things that could not be checked, without duplicates.
 func (c *checker) addUnchecked(texts ...string) {
 	for _, text := range redact.Texts(texts) {
-		if !c.listedUnchecked[text] {
-			c.listedUnchecked[text] = true
+		if !c.uncheckedLines[text] {
+			c.uncheckedLines[text] = true
 			c.report.NotChecked = append(c.report.NotChecked, text)
 		}
 	}

@@ -62,13 +62,13 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 	}
 
 	if why, advice, certain := diagnostics.DiagnoseGatewayStatus(g); why != "" {
-		c.addFinding(model.ClassUnserved, severityOf(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
+		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
 			advice...)
 		if certain {
 			return
 		}
 	} else if why, advice := diagnostics.DiagnoseMissingAddress(g); why != "" && len(g.Ports) > 0 {
-		c.addFinding(model.AddressMissing, severityOf(diagnostics.IsManaged(g)), g.Ref.Kind,
+		c.addFinding(model.AddressMissing, brokenOrDoubtful(diagnostics.IsManaged(g)), g.Ref.Kind,
 			g.Ref.ObjectName, "spec.addresses",
 			"it has no address: "+why, advice...)
 	}
@@ -120,7 +120,7 @@ func (c gatewayCheck) checkListeners(g *model.Gateway, listeners []*model.Listen
 					isBroken := conditionType == model.Accepted || !reported.IsTrue(model.Programmed)
 					reason := fmt.Sprintf("for listener %s, its controller reports %s", l.Ref.Name,
 						cause.FormatCondition(falseCondition, 0))
-					c.addFinding(model.ListenerInvalid, severityOf(isBroken), owner.Kind, owner.ObjectName, field, reason)
+					c.addFinding(model.ListenerInvalid, brokenOrDoubtful(isBroken), owner.Kind, owner.ObjectName, field, reason)
 					break
 				}
 			}
@@ -157,7 +157,7 @@ func (c gatewayCheck) checkRoute(r *model.Route) {
 		reason, certain := diagnostics.DiagnoseRouteStatus(r, p)
 		if reason != "" && len(c.report.Findings) == findingsBefore && len(p.Attachments) > 0 {
 			field := fmt.Sprintf("spec.parentRefs[%d]", i)
-			c.addFinding(model.RouteDetached, severityOf(certain), r.Ref.Kind, r.Ref.ObjectName, field, reason)
+			c.addFinding(model.RouteDetached, brokenOrDoubtful(certain), r.Ref.Kind, r.Ref.ObjectName, field, reason)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 	default:
 		// If the route's status says Accepted all the same, the finding is only a doubt.
 		accepted := diagnostics.APIOnly && diagnostics.ParentConditions(r, p).IsTrue(model.Accepted)
-		c.addFinding(model.RouteDetached, severityOf(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
+		c.addFinding(model.RouteDetached, brokenOrDoubtful(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
 			"it is not attached: "+reason, advice...)
 	}
 }
@@ -241,7 +241,7 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 		case b.Problem != nil:
 			why, advice := diagnostics.DiagnoseBackend(r.Ref, b)
 			// A backend with weight 0 gets no traffic, so its problem is only a doubt.
-			entry := addFinding(b.Problem.Code, severityOf(b.Weight > 0), backendField, why, advice...)
+			entry := addFinding(b.Problem.Code, brokenOrDoubtful(b.Weight > 0), backendField, why, advice...)
 			entry.Cause = b.Problem.Cause
 		// The Service has no usable endpoint. For manifests, that is reported only once, on the Service.
 		case b.Weight > 0 && c.noBackendReasons[b.Service] != "" && !c.FromManifests:
@@ -291,7 +291,7 @@ func (c gatewayCheck) checkListenerConflicts(r *model.Route) {
 
 	// The route is broken only if no other listener forwards connections to it.
 	for _, conflict := range conflicts {
-		c.addFinding(model.PathTaken, severityOf(!getsTraffic), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs",
+		c.addFinding(model.PathTaken, brokenOrDoubtful(!getsTraffic), r.Ref.Kind, r.Ref.ObjectName, "spec.parentRefs",
 			"it "+conflict.reason, conflict.advice)
 	}
 }
@@ -315,5 +315,5 @@ func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
 
 	// A policy that lost a conflict breaks nothing, because the older policy still configures TLS for the backend.
 	isBroken := managed && !accepted.True && accepted.Reason != "Conflicted"
-	c.addFinding(model.PolicyInvalid, severityOf(isBroken), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
+	c.addFinding(model.PolicyInvalid, brokenOrDoubtful(isBroken), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
 }

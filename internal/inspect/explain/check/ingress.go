@@ -19,7 +19,7 @@ type ingressCheck struct{ *checker }
 func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	c.reportAnnotationErrors(ingress.Ref(ing.Name), metadataAnnotationsField, ing.Findings)
 	if why, advice, certain := c.Ingresses().DiagnoseUnclaimed(ing); why != "" {
-		c.addFinding(model.ClassUnserved, severityOf(certain), "Ingress", ing.Name, "spec.ingressClassName", why, advice...)
+		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), "Ingress", ing.Name, "spec.ingressClassName", why, advice...)
 	}
 
 	seen := map[model.IngressBackend]bool{}
@@ -86,9 +86,9 @@ func (c ingressCheck) checkCertificates(ing *model.Ingress) {
 	}
 }
 
-// mainIngress returns the Ingress whose annotations decide how the proxy connects to backend b of Ingress i. That is i
+// ingressWithBackendSettings returns the Ingress whose annotations decide how the proxy connects to backend b of Ingress i. That is i
 // itself, unless i is a canary.
-func (c ingressCheck) mainIngress(i *model.Ingress, b model.IngressBackend) *model.Ingress {
+func (c ingressCheck) ingressWithBackendSettings(i *model.Ingress, b model.IngressBackend) *model.Ingress {
 	for _, p := range c.RoutePlan("").CanaryPaths(i) {
 		if !p.SameBackend && p.Backend == b {
 			return c.Snapshot.Ingress(p.MainIngress)
@@ -135,7 +135,7 @@ func (c *checker) checkBackendProtocol(
 		certainHop := h
 		certainHop.Uncertain = false
 		if d, certain := cause.DiagnoseProtocol(certainHop, s, pod, b.Addr.Port()); certain {
-			c.addFinding(model.BackendProtocol, severityOf(!h.Uncertain), object.Kind, object.ObjectName, field, d.Text, d.Fix)
+			c.addFinding(model.BackendProtocol, brokenOrDoubtful(!h.Uncertain), object.Kind, object.ObjectName, field, d.Text, d.Fix)
 		}
 		return
 	}
@@ -162,7 +162,7 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 		lenient := *ing
 		lenient.AllowTargetPorts = c.APIOnly && ing.TakenOver
 		certain := route.BackendProblem(c.Snapshot, &lenient, b) != nil
-		entry := c.addFinding(problem.Code, severityOf(certain), "Ingress", ing.Name, field+".port",
+		entry := c.addFinding(problem.Code, brokenOrDoubtful(certain), "Ingress", ing.Name, field+".port",
 			fmt.Sprintf("backend %s names no TCP port of Service %s", b, name),
 			"its ports are "+explain.FormatPorts(c.Snapshot.Service(name)))
 		entry.Cause = problem.Cause
@@ -181,7 +181,7 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 		c.checkBackendPolicies(ref, field+".name", name, port, managed)
 
 		// The protocol that the proxy sends is known only if the annotations are read as ingress-nginx reads them.
-		main := c.mainIngress(ing, b)
+		main := c.ingressWithBackendSettings(ing, b)
 		if _, likelyNginx := c.Ingresses().IsNginxCompatible(main); likelyNginx && !main.Passthrough &&
 			len(main.Findings) == 0 {
 			hop := c.Ingresses().BackendHop(main, main.Policy().Upstream)

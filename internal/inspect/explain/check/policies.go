@@ -31,7 +31,7 @@ func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o pol
 	}
 
 	certain := o.Certain && c.PoliciesEnforced && c.PolicyEngine != nil
-	entry := c.addFinding(o.Code, severityOf(certain), object.Kind, object.ObjectName, field, o.Text, o.Fix)
+	entry := c.addFinding(o.Code, brokenOrDoubtful(certain), object.Kind, object.ObjectName, field, o.Text, o.Fix)
 	entry.Cause = cmp.Or(o.Cause, object)
 }
 
@@ -61,12 +61,12 @@ func (c *checker) checkBackendPolicies(
 	case managed && (object.Kind == model.KindTCPRoute || object.Kind == model.KindUDPRoute):
 		c.reportPolicyOutage(object, field, p.DeniesExternalClients(true))
 	case c.PoliciesEnforced:
-		c.reportPolicyOutage(object, field, p.DeniesProxy(func() bool { return c.mayHaveProxy(object, name.Namespace) }))
+		c.reportPolicyOutage(object, field, p.DeniesProxy(func() bool { return c.controllerMayRunIn(object, name.Namespace) }))
 	}
 }
 
-// mayHaveProxy reports whether the controller of an Ingress or a route may run in a namespace.
-func (c *checker) mayHaveProxy(object model.ObjectRef, namespace string) bool {
+// controllerMayRunIn reports whether the controller of an Ingress or a route may run in a namespace.
+func (c *checker) controllerMayRunIn(object model.ObjectRef, namespace string) bool {
 	mayRunThere := func(p model.RouteParent) bool {
 		g := c.Snapshot.GatewayAPI.Gateway(p.Gateway)
 		return g == nil || (p.Gateway.Namespace == namespace && !c.Gateways().IsManaged(g))
@@ -75,13 +75,13 @@ func (c *checker) mayHaveProxy(object model.ObjectRef, namespace string) bool {
 		return true
 	}
 
-	if _, known := c.hasProxyByNamespace[namespace]; !known {
+	if _, known := c.namespacesWithController[namespace]; !known {
 		traefik := func(p model.Pod) bool { return strings.Contains(p.Name, "traefik") || p.Matches(facts.TraefikSelector) }
-		c.hasProxyByNamespace[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
+		c.namespacesWithController[namespace] = slices.ContainsFunc(c.Pods.PodsInNamespace(namespace), traefik) ||
 			strings.Contains(namespace, "traefik") ||
 			slices.ContainsFunc(slices.Collect(c.Snapshot.ServicesInNamespace(namespace)), c.Ingresses().IsProxyService)
 	}
-	return c.hasProxyByNamespace[namespace]
+	return c.namespacesWithController[namespace]
 }
 
 // checkNetworkPolicies checks the NetworkPolicies in a namespace, or in all namespaces if it is "".

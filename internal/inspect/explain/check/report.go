@@ -21,7 +21,7 @@ const (
 	Note     Severity = "note"     // a part of an object has no effect; does not affect the exit code
 )
 
-func severityOf(certain bool) Severity {
+func brokenOrDoubtful(certain bool) Severity {
 	if certain {
 		return Broken
 	}
@@ -175,7 +175,7 @@ func (r *Report) Merge(other Report, root string) {
 func mergeEntries(entries, added []Entry, roots []string) []Entry {
 	numEarlier := len(entries)
 	for _, f := range added {
-		if i := slices.IndexFunc(entries[:numEarlier], f.repeats); i >= 0 {
+		if i := slices.IndexFunc(entries[:numEarlier], f.isDuplicateOf); i >= 0 {
 			entries[i].Roots = slices.Compact(slices.Concat(entries[i].Roots, roots))
 			continue
 		}
@@ -185,8 +185,8 @@ func mergeEntries(entries, added []Entry, roots []string) []Entry {
 	return entries
 }
 
-// repeats reports whether f is the same finding as one from an earlier root.
-func (f Entry) repeats(earlier Entry) bool {
+// isDuplicateOf reports whether f is the same finding as one from an earlier root.
+func (f Entry) isDuplicateOf(earlier Entry) bool {
 	samePlace := earlier.Position == f.Position && earlier.Field == f.Field
 	sameKind := earlier.Code == f.Code && earlier.Severity == f.Severity
 	sameCall := f.Call == nil || (earlier.Call != nil && earlier.Call.To == f.Call.To)

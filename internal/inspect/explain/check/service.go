@@ -16,13 +16,13 @@ import (
 // serviceCheck checks Services.
 type serviceCheck struct {
 	*checker
-	conflicts map[model.ServiceName][]model.Conflict
+	lostConflicts map[model.ServiceName][]model.Conflict
 }
 
 func newServiceCheck(base *checker) *serviceCheck {
-	c := &serviceCheck{checker: base, conflicts: map[model.ServiceName][]model.Conflict{}}
+	c := &serviceCheck{checker: base, lostConflicts: map[model.ServiceName][]model.Conflict{}}
 	for _, conflict := range c.Snapshot.Conflicts() {
-		c.conflicts[conflict.Loser] = append(c.conflicts[conflict.Loser], conflict)
+		c.lostConflicts[conflict.Loser] = append(c.lostConflicts[conflict.Loser], conflict)
 	}
 	return c
 }
@@ -44,7 +44,7 @@ func (c *serviceCheck) checkService(s *model.Service) {
 		return
 	}
 
-	for _, conflict := range c.conflicts[s.Name] {
+	for _, conflict := range c.lostConflicts[s.Name] {
 		c.addFinding(model.AddressConflict, Broken, "Service", s.Name, "spec.ports", conflict.String())
 	}
 
@@ -158,14 +158,14 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 		var r explain.Result
 		f := &model.Frontend{PortName: p.Name, Protocol: p.Protocol}
 		c.DiagnoseNoBackends(s, f, c.ServiceEndpoints(s, &r), &r)
-		c.addFinding(model.NoEndpoints, severityOf(!s.Headless), "Service", s.Name, field, name+" has no ready endpoint",
+		c.addFinding(model.NoEndpoints, brokenOrDoubtful(!s.Headless), "Service", s.Name, field, name+" has no ready endpoint",
 			r.Advice...)
 	case len(portCheck.SuspectPods) > 0 && !portCheck.FirstSuspect.WeakDoubt:
 		advice := []string{portCheck.Advice()}
 		if s.Headless {
 			advice = append(advice, "a headless Service does not translate ports, so clients must use the port of the pods")
 		}
-		c.addFinding(portCheck.Code(), severityOf(portCheck.FirstSuspect.RefusalReason != ""), "Service", s.Name,
+		c.addFinding(portCheck.Code(), brokenOrDoubtful(portCheck.FirstSuspect.RefusalReason != ""), "Service", s.Name,
 			field, name+": "+portCheck.Problem(), advice...)
 	}
 }
@@ -175,7 +175,7 @@ func (c *serviceCheck) checkLoadBalancer(s *model.Service) {
 	if len(s.LoadBalancerAddrs)+len(s.LoadBalancerHosts) == 0 {
 		why, advice := c.LoadBalancers().DiagnosePending(s)
 		hasExternalIP := slices.ContainsFunc(s.Frontends, func(f model.Frontend) bool { return f.Kind == model.ExternalIP })
-		c.addFinding(model.AddressMissing, severityOf(!hasExternalIP), "Service", s.Name, "spec.type",
+		c.addFinding(model.AddressMissing, brokenOrDoubtful(!hasExternalIP), "Service", s.Name, "spec.type",
 			"it has no load balancer address: "+why, advice...)
 	}
 
@@ -185,26 +185,26 @@ func (c *serviceCheck) checkLoadBalancer(s *model.Service) {
 			continue
 		}
 
-		c.checkSharedAddress(s, announcement)
+		c.checkAnnouncersReachPods(s, announcement)
 		switch {
 		case announcement.UsesBGP():
 			c.checkBGPAddress(s, announcement)
 		case !cause.IsAnnouncedExternally(announcement) && announcement.Reason != announce.NoFrontend:
 			if reason, advice, certain := c.LoadBalancers().DiagnoseUnreachable(s, announcement); reason != "" {
-				c.addFinding(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", reason, advice...)
+				c.addFinding(model.AddressUnreachable, brokenOrDoubtful(certain), "Service", s.Name, "spec.type", reason, advice...)
 			}
 		}
 	}
 }
 
-// checkSharedAddress checks that the nodes that announce an address can reach the pods of Service s.
-func (c *serviceCheck) checkSharedAddress(s *model.Service, a *announce.Announcement) {
+// checkAnnouncersReachPods checks that the nodes that announce an address can reach the pods of Service s.
+func (c *serviceCheck) checkAnnouncersReachPods(s *model.Service, a *announce.Announcement) {
 	f := a.UnreachableFinding(s)
 	if f.Text == "" {
 		return
 	}
 	certain := c.LoadBalancers().IsDSRStateKnown(s)
-	c.addFinding(f.Code, severityOf(certain), "Service", s.Name, "spec.externalTrafficPolicy", f.Text, f.Fix)
+	c.addFinding(f.Code, brokenOrDoubtful(certain), "Service", s.Name, "spec.externalTrafficPolicy", f.Text, f.Fix)
 }
 
 // checkBGPAddress checks an address that is advertised by BGP. It counts as broken only if it is reachable neither
@@ -213,7 +213,7 @@ func (c *serviceCheck) checkBGPAddress(s *model.Service, a *announce.Announcemen
 	why, advice := c.LoadBalancers().DiagnoseUnadvertised(s, a.Addr, c.LoadBalancers().BGPRouting(a))
 	if why != "" {
 		certain := !c.LoadBalancers().ReachesLAN(s, a)
-		c.addFinding(model.AddressUnreachable, severityOf(certain), "Service", s.Name, "spec.type", why, advice...)
+		c.addFinding(model.AddressUnreachable, brokenOrDoubtful(certain), "Service", s.Name, "spec.type", why, advice...)
 	}
 
 	// An address that is also meant for the LAN may still work through BGP, so a failure there is only a doubt.

@@ -58,10 +58,10 @@ func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 
 // addProblemOnce adds a finding for p unless it was already reported. Several routes may share the faulty object.
 func (c *checker) addProblemOnce(p facts.ThirdPartyProblem, s Severity) {
-	if c.reported[p] {
+	if c.reportedProblems[p] {
 		return
 	}
-	c.reported[p] = true
+	c.reportedProblems[p] = true
 
 	f := c.addFinding(p.Code, s, p.Object.Kind, p.Object.ObjectName, p.Field, p.Text)
 	f.Cause = p.Cause
