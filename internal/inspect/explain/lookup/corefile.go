@@ -86,9 +86,9 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 	return true
 }
 
-// stopIfUpstreamUnavailable finishes the lookup if only upstream servers that explain cannot query know the answer for
+// finishIfCannotQueryUpstream finishes the lookup if only upstream servers that explain cannot query know the answer for
 // name. It reports whether it did.
-func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) bool {
+func (l *lookup) finishIfCannotQueryUpstream(name string, answer dns.Resolution) bool {
 	// Skip names that the client probably did not mean to resolve outside the cluster.
 	meantAsExternal := (answer.CNAME != "" && strings.Contains(name, ".")) ||
 		(l.isExternalName(l.result.Lookup.Name) && answer.CNAME == "")
@@ -113,15 +113,15 @@ func (l *lookup) stopIfUpstreamUnavailable(name string, answer dns.Resolution) b
 		return true
 	}
 
-	l.deliverToExternalName(name, cmp.Or(explain.Join(answer.Upstreams), "the upstream servers"))
+	l.finishAtExternalName(name, cmp.Or(explain.Join(answer.Upstreams), "the upstream servers"))
 	return true
 }
 
 // skipsUpstream reports whether names outside the cluster are left unresolved.
 func (l *lookup) skipsUpstream() bool { return l.FromManifests || l.BulkMode }
 
-// deliverToExternalName finishes the lookup at an external name that only the given servers can resolve.
-func (l *lookup) deliverToExternalName(name, servers string) {
+// finishAtExternalName finishes the lookup at an external name that only the given servers can resolve.
+func (l *lookup) finishAtExternalName(name, servers string) {
 	l.result.Lookup.ExternalName = name
 	l.result.Deliver("%s is outside the cluster, and is left to %s", name, servers)
 	l.result.Uncheckedf("whether %s has an address, and whether that machine answers", name)

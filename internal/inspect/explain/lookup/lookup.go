@@ -97,7 +97,7 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 		// The cluster's DNS would forward this name, so ask the upstream servers.
 		if answer.NeedsUpstream {
 			upstreamName := cmp.Or(answer.CNAME, answer.RewrittenName, name)
-			if l.stopIfUpstreamUnavailable(upstreamName, answer) {
+			if l.finishIfCannotQueryUpstream(upstreamName, answer) {
 				return addr, nil
 			}
 			answer.Addrs, err = l.queryUpstream(upstreamName)
@@ -137,7 +137,7 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 			return addr, nil
 		}
 		if answer.CNAME != "" {
-			l.failExternalName(answer.CNAME, err)
+			l.failExternalNameService(answer.CNAME, err)
 			return addr, nil
 		}
 	}
@@ -219,8 +219,8 @@ func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) s
 	return code
 }
 
-// failExternalName fails the lookup at an ExternalName Service whose external target cname has no address.
-func (l *lookup) failExternalName(cname string, err error) {
+// failExternalNameService fails the lookup at an ExternalName Service whose external target cname has no address.
+func (l *lookup) failExternalNameService(cname string, err error) {
 	// A target like NAME or NAME.NAMESPACE may be meant as a Service; see the advice below.
 	labels := strings.Split(cname, ".")
 	namespace := l.from.Namespace
@@ -275,7 +275,7 @@ func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 		return a
 	}
 	if l.skipsUpstream() && l.from.Kind != explain.FromLAN && l.isExternalName(record.Name) {
-		l.deliverToExternalName(record.Name, "the client's own DNS servers")
+		l.finishAtExternalName(record.Name, "the client's own DNS servers")
 		return netip.Addr{}
 	}
 
@@ -296,8 +296,8 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 	switch {
 	case l.from.Kind == explain.FromLAN:
 		client = "a machine on the LAN"
-	case res.reason != "":
-		client = "this pod (" + res.reason + ")"
+	case res.nonDefaultReason != "":
+		client = "this pod (" + res.nonDefaultReason + ")"
 	}
 
 	s := IntendedService(l.World, l.to)
@@ -309,7 +309,7 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 			l.result.Lookup.Name, client)
 	}
 
-	l.result.Advise("%s", res.advice)
+	l.result.Advise("%s", res.clusterDNSAdvice)
 	switch {
 	case s != nil:
 		l.result.Advise("use an address: `minato explain svc/%s/%s --from %s` goes on from there",
@@ -328,8 +328,8 @@ func (l *lookup) failWithoutClusterDNS(res resolver) {
 // namespace. For HOST.SERVICE, it returns the headless Service. It returns nil if there is none.
 func IntendedService(w *explain.World, to explain.Destination) *model.Service {
 	podResolver := resolver{
-		search: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
-		ndots:  defaultNdots,
+		searchDomains: []string{to.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
+		ndots:         defaultNdots,
 	}
 	for _, name := range podResolver.candidateNames(to.Name) {
 		_, parent, _ := strings.Cut(name, ".")
@@ -371,7 +371,7 @@ func (l *lookup) ingressAddr(host string) netip.Addr {
 		return netip.Addr{}
 	}
 
-	a := l.classAddr(classes[0])
+	a := l.ingressClassAddr(classes[0])
 	if a.IsValid() {
 		l.result.Notef("assuming that %s resolves to %s, where Ingresses are served", host, a)
 	}
@@ -418,9 +418,9 @@ func (l *lookup) failUnknownHost() {
 	}
 }
 
-// classAddr returns the address at which the Ingresses of a class are served; "" is the shared address. It falls back
+// ingressClassAddr returns the address at which the Ingresses of a class are served; "" is the shared address. It falls back
 // to a node's address.
-func (l *lookup) classAddr(class string) netip.Addr {
+func (l *lookup) ingressClassAddr(class string) netip.Addr {
 	if s := l.Snapshot.Service(model.ClassService(class)); s != nil && class != "" {
 		if all := slices.Concat(s.LoadBalancerAddrs, s.ClusterIPs); len(all) > 0 {
 			return all[0]

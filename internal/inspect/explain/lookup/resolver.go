@@ -17,20 +17,20 @@ const defaultNdots = 5
 
 // resolver holds the settings of an origin's resolv.conf.
 type resolver struct {
-	usesClusterDNS bool
-	search         []string
-	ndots          int
-	reason         string // why the settings differ from the default
-	advice         string // how to use the cluster's DNS, if it is not used
+	usesClusterDNS   bool
+	searchDomains    []string
+	ndots            int
+	nonDefaultReason string // why the settings differ from the default
+	clusterDNSAdvice string // how to use the cluster's DNS, if it is not used
 }
 
 func (r resolver) String() string {
-	s := cmp.Or(model.PrefixIfNotEmpty("search ", strings.Join(r.search, " ")), "no search path")
+	s := cmp.Or(model.PrefixIfNotEmpty("search ", strings.Join(r.searchDomains, " ")), "no search path")
 	if r.ndots != defaultNdots {
 		s += ", names with fewer than " + plural.Count(r.ndots, "dot")
 	}
-	if r.reason != "" {
-		s += " (" + r.reason + ")"
+	if r.nonDefaultReason != "" {
+		s += " (" + r.nonDefaultReason + ")"
 	}
 	return s
 }
@@ -61,9 +61,9 @@ func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 	switch {
 	case policy == "None":
 		r = resolver{
-			ndots:  1,
-			reason: "dnsPolicy None: dnsConfig alone counts",
-			advice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers",
+			ndots:            1,
+			nonDefaultReason: "dnsPolicy None: dnsConfig alone counts",
+			clusterDNSAdvice: "leave dnsPolicy out, or put the cluster's DNS into dnsConfig.nameservers",
 		}
 		// The pod uses the cluster's DNS only if dnsConfig lists its address.
 		if s := w.Snapshot.Service(w.DNSService); s != nil {
@@ -75,24 +75,24 @@ func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 		}
 	case policy == "Default":
 		r = resolver{
-			ndots:  1,
-			search: w.NodeSearchPath,
-			reason: "dnsPolicy Default: as the node",
-			advice: "set dnsPolicy: ClusterFirst",
+			ndots:            1,
+			searchDomains:    w.NodeSearchPath,
+			nonDefaultReason: "dnsPolicy Default: as the node",
+			clusterDNSAdvice: "set dnsPolicy: ClusterFirst",
 		}
 	case pod.HostNetwork && policy != "ClusterFirstWithHostNet":
 		r = resolver{
-			ndots:  1,
-			search: w.NodeSearchPath,
-			reason: "hostNetwork, and dnsPolicy " + policy + ": as the node",
-			advice: "set dnsPolicy: ClusterFirstWithHostNet",
+			ndots:            1,
+			searchDomains:    w.NodeSearchPath,
+			nonDefaultReason: "hostNetwork, and dnsPolicy " + policy + ": as the node",
+			clusterDNSAdvice: "set dnsPolicy: ClusterFirstWithHostNet",
 		}
 	default:
-		r.search = append([]string{o.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
+		r.searchDomains = append([]string{o.Namespace + ".svc." + w.Zone.Domain, "svc." + w.Zone.Domain, w.Zone.Domain},
 			w.NodeSearchPath...)
 	}
 
-	r.search = appendSearchDomains(r.search, pod.Searches)
+	r.searchDomains = appendSearchDomains(r.searchDomains, pod.Searches)
 	if pod.Ndots != nil {
 		r.ndots = *pod.Ndots
 	}
@@ -118,7 +118,7 @@ func (r resolver) candidateNames(name string) []string {
 	}
 
 	var names []string
-	for _, suffix := range r.search {
+	for _, suffix := range r.searchDomains {
 		names = append(names, strings.TrimSuffix(name+"."+suffix, "."))
 	}
 	if strings.Count(name, ".") >= r.ndots {

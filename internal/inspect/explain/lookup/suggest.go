@@ -45,7 +45,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 
 	diagnosis, ok := dns.Explain(sg.Snapshot, sg.Zone, intended)
 	if !ok || (len(diagnosis.Advice) == 0 && sg.isExternalName(sg.result.Lookup.Name)) {
-		sg.failUnknownExternalName(sg.result.Lookup.Name)
+		sg.failNameOutsideCluster(sg.result.Lookup.Name)
 		return nil
 	}
 
@@ -65,7 +65,7 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 	if len(sg.result.Advice) == 0 && sg.Pods != nil {
 		if p, ok := sg.Pods.Pod(sg.to.Namespace, host); ok {
 			sg.result.Advise("%s is the name of a pod in namespace %s, and only Services have names in DNS", host, p.Namespace)
-			sg.adviseServices(p)
+			sg.suggestServicesForPod(p)
 		}
 	}
 
@@ -156,8 +156,8 @@ func (sg suggester) explainMissingSubdomain() bool {
 	return sg.explainPodName(name + "." + sg.from.Namespace + ".svc." + sg.domain)
 }
 
-// failUnknownExternalName fails the lookup of an external name that has no address.
-func (sg suggester) failUnknownExternalName(name string) {
+// failNameOutsideCluster fails the lookup of an external name that has no address.
+func (sg suggester) failNameOutsideCluster(name string) {
 	sg.noteLocalResolverUsed(name)
 	if sg.upstreamErr != nil {
 		sg.result.FailLookup(model.DNSUnavailable, "the upstream servers do not answer for %s: %v", name, sg.upstreamErr)
@@ -285,7 +285,7 @@ func (sg suggester) explainPodName(name string) bool {
 		case workload == host && len(labels) == 2:
 			sg.result.FailLookup(model.NameMistaken, "%s is the name of a %s, and only Services have names in DNS", host,
 				strings.Fields(p.Owner)[0])
-			sg.adviseServices(p)
+			sg.suggestServicesForPod(p)
 			return true
 		}
 	}
@@ -352,7 +352,7 @@ func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels [
 	if hasDNSName {
 		sg.result.Advise("ask for %s.%s", p.Hostname, sg.ServiceFQDN(s.Name))
 	} else if len(serviceLabels) == 0 {
-		sg.adviseServices(p)
+		sg.suggestServicesForPod(p)
 		if p.Subdomain == "" {
 			sg.result.Advise("for the name HOSTNAME.SUBDOMAIN, set `hostname` and `subdomain` in the pod, and create a " +
 				"headless Service with the name of the subdomain")
@@ -361,8 +361,8 @@ func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels [
 	return true
 }
 
-// adviseServices names the Services through which a pod can be reached. If there is none, it says how to create one.
-func (sg suggester) adviseServices(p model.Pod) {
+// suggestServicesForPod names the Services through which a pod can be reached. If there is none, it says how to create one.
+func (sg suggester) suggestServicesForPod(p model.Pod) {
 	adviceBefore := len(sg.result.Advice)
 	for s := range sg.Snapshot.ServicesInNamespace(p.Namespace) {
 		switch {
