@@ -13,8 +13,8 @@ import (
 // printBackends prints the used and the excluded backends, one per line, or grouped by node if there are many.
 func (p printer) printBackends(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
 	// Facts that all backends share get one line of their own, instead of being repeated for each backend.
-	sameSource := haveSameSource(backends)
-	slice := commonSlice(backends, excluded)
+	sameSource := seeSameSourceIP(backends)
+	slice := commonEndpointSlice(backends, excluded)
 	tooMany := len(backends)+len(excluded) > explain.MaxEndpoints
 
 	if tooMany {
@@ -50,17 +50,17 @@ func (p printer) printBackends(label string, backends []explain.Backend, exclude
 	}
 }
 
-// haveSameSource reports whether all backends receive the connection and see the same source address, for the same
+// seeSameSourceIP reports whether all backends receive the connection and see the same source address, for the same
 // reason.
-func haveSameSource(backends []explain.Backend) bool {
+func seeSameSourceIP(backends []explain.Backend) bool {
 	differs := func(c explain.Backend) bool {
 		return c.Verdict != explain.Delivered || c.Source != backends[0].Source || c.SourceReason != backends[0].SourceReason
 	}
 	return len(backends) > 0 && !slices.ContainsFunc(backends, differs)
 }
 
-// commonSlice returns the name of the EndpointSlice that contains all endpoints, or "" if they are in several.
-func commonSlice(backends []explain.Backend, excluded []explain.ExcludedBackend) (name string) {
+// commonEndpointSlice returns the name of the EndpointSlice that contains all endpoints, or "" if they are in several.
+func commonEndpointSlice(backends []explain.Backend, excluded []explain.ExcludedBackend) (name string) {
 	for i, c := range backends {
 		if i > 0 && c.Slice != name {
 			return ""
@@ -78,7 +78,7 @@ func commonSlice(backends []explain.Backend, excluded []explain.ExcludedBackend)
 }
 
 func formatBackend(c explain.Backend) string {
-	s := fmt.Sprintf("%5.1f%%  %s%s", 100*c.Probability, explain.FormatAddrPort(c.Addr), formatLocation(c.Pod, c.Node))
+	s := fmt.Sprintf("%5.1f%%  %s%s", 100*c.Probability, explain.FormatAddrPort(c.Addr), formatPodAndNode(c.Pod, c.Node))
 	switch {
 	case c.Verdict != explain.Delivered:
 		s += fmt.Sprintf(" (%s: %s)", c.Verdict, c.OnwardPath)
@@ -89,23 +89,23 @@ func formatBackend(c explain.Backend) string {
 }
 
 func formatExcluded(l explain.ExcludedBackend, withSlice bool) string {
-	s := explain.FormatAddrPort(l.Addr) + formatLocation(l.Pod, l.Node)
+	s := explain.FormatAddrPort(l.Addr) + formatPodAndNode(l.Pod, l.Node)
 	if withSlice && l.Slice != "" {
 		s += ", of EndpointSlice " + l.Slice
 	}
 	return s + ": " + l.Reason
 }
 
-// formatLocation returns " pod POD on NODE", leaving out empty parts.
-func formatLocation(pod, node string) string {
+// formatPodAndNode returns " pod POD on NODE", leaving out empty parts.
+func formatPodAndNode(pod, node string) string {
 	return model.PrefixIfNotEmpty(" pod ", pod) + model.PrefixIfNotEmpty(" on ", node)
 }
 
 // endpointGroup is a set of endpoints that are printed on one line.
 type endpointGroup struct {
-	node, detail string
-	endpoints    int
-	probability  float64
+	node, detail  string
+	endpointCount int
+	probability   float64
 }
 
 // summarizeByNode counts backends by node and by the outcome of connections to them.
@@ -117,8 +117,8 @@ func summarizeByNode(backends []explain.Backend) (lines []string) {
 		return c.Node, detail, c.Probability
 	})
 	return formatGroups(groups, func(g endpointGroup) string {
-		return fmt.Sprintf("%5.1f%%  %s%s%s", 100*g.probability, plural.Count(g.endpoints, "endpoint"),
-			formatLocation("", g.node),
+		return fmt.Sprintf("%5.1f%%  %s%s%s", 100*g.probability, plural.Count(g.endpointCount, "endpoint"),
+			formatPodAndNode("", g.node),
 			g.detail)
 	})
 }
@@ -129,7 +129,7 @@ func summarizeExcludedByNode(excluded []explain.ExcludedBackend) (lines []string
 		return l.Node, l.Reason, 0
 	})
 	return formatGroups(groups, func(g endpointGroup) string {
-		return fmt.Sprintf("%s%s: %s", plural.Count(g.endpoints, "endpoint"), formatLocation("", g.node), g.detail)
+		return fmt.Sprintf("%s%s: %s", plural.Count(g.endpointCount, "endpoint"), formatPodAndNode("", g.node), g.detail)
 	})
 }
 
@@ -147,12 +147,12 @@ func groupEndpoints[T any](items []T, key func(T) (node, rest string, probabilit
 			index[groupKey{node, detail}] = i
 			groups = append(groups, endpointGroup{node: node, detail: detail})
 		}
-		groups[i].endpoints++
+		groups[i].endpointCount++
 		groups[i].probability += probability
 	}
 
 	slices.SortStableFunc(groups, func(a, b endpointGroup) int {
-		return cmp.Or(cmp.Compare(b.endpoints, a.endpoints), cmp.Compare(a.node, b.node), cmp.Compare(a.detail, b.detail))
+		return cmp.Or(cmp.Compare(b.endpointCount, a.endpointCount), cmp.Compare(a.node, b.node), cmp.Compare(a.detail, b.detail))
 	})
 	return groups
 }
@@ -163,7 +163,7 @@ func formatGroups(groups []endpointGroup, line func(endpointGroup) string) (line
 		if i == explain.MaxLines {
 			remaining := 0
 			for _, g := range groups[i:] {
-				remaining += g.endpoints
+				remaining += g.endpointCount
 			}
 			return append(lines, fmt.Sprintf("and %s more (-o json lists all)", plural.Count(remaining, "endpoint")))
 		}

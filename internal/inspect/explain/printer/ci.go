@@ -57,14 +57,14 @@ func WriteGitHub(w io.Writer, r check.Report) error {
 			dataEscaper.Replace(formatCIMessage(f)))
 	}
 
-	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(strings.Join(reportRemarks(r), "\n")))
+	fmt.Fprintf(&b, "::notice title=minato::%s\n", dataEscaper.Replace(strings.Join(summaryAndUncheckedLines(r), "\n")))
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// reportRemarks returns the lines of a report other than its findings: the summary, unused exceptions, and what was not
+// summaryAndUncheckedLines returns the lines of a report other than its findings: the summary, unused exceptions, and what was not
 // checked.
-func reportRemarks(r check.Report) []string {
+func summaryAndUncheckedLines(r check.Report) []string {
 	lines := []string{"checked " + strings.Join(summaryLines(r), "; ")}
 	if len(r.UnusedExceptions) > 0 {
 		lines = append(lines, formatUnusedExceptions(r))
@@ -162,7 +162,7 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 		run.Results = append(run.Results, result)
 	}
 
-	for _, text := range reportRemarks(r) {
+	for _, text := range summaryAndUncheckedLines(r) {
 		invocation.Notifications = append(invocation.Notifications, newSARIFResult("note", text))
 	}
 

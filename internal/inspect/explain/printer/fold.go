@@ -25,9 +25,9 @@ type compactPrinter struct {
 func (cp compactPrinter) printSteps() {
 	r := cp.result
 	cp.AddFirstFit("from", r.From.String(), r.From.ShortString())
-	cp.printName()
+	cp.printLookupSummary()
 	cp.printService()
-	cp.printRouters()
+	cp.printBGPSummary()
 	reachesProxy := isProxied(r) && len(r.Backends) > 0
 	if r.Policy == model.Local.String() && !reachesProxy {
 		cp.printTrafficPolicy(r)
@@ -52,7 +52,7 @@ func (cp compactPrinter) printSteps() {
 	}
 
 	cp.printEndpoints("backends", backends, excluded)
-	if !mayFail(r) && haveSameSource(backends) {
+	if !mayFail(r) && seeSameSourceIP(backends) {
 		why := "source IP " + backends[0].SourceReason
 		source := "the backend sees " + backends[0].Source
 		cp.AddFirstFit("client", why+": "+source, source)
@@ -63,9 +63,9 @@ func (cp compactPrinter) printSteps() {
 	cp.printProbeSummary()
 }
 
-// printName prints the answer of a successful DNS lookup. For a failed one it lists the queries; the header already has
+// printLookupSummary prints the answer of a successful DNS lookup. For a failed one it lists the queries; the header already has
 // the reason.
-func (cp compactPrinter) printName() {
+func (cp compactPrinter) printLookupSummary() {
 	switch l := cp.result.Lookup; {
 	case l == nil:
 	case len(l.Steps) > 0 && len(l.Addrs) > 0:
@@ -101,9 +101,9 @@ func (cp compactPrinter) printService() {
 	cp.AddFirstFit("service", r.Service+model.PrefixIfNotEmpty(", its ", r.Kind)+at, r.Service+at)
 }
 
-// printRouters prints the nodes that advertise the address by BGP. One line is enough unless a session is down or a
+// printBGPSummary prints the nodes that advertise the address by BGP. One line is enough unless a session is down or a
 // node is draining.
-func (cp compactPrinter) printRouters() {
+func (cp compactPrinter) printBGPSummary() {
 	b := cp.result.BGP
 	if b == nil {
 		return
@@ -168,7 +168,7 @@ func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend
 	}
 
 	for i, outcome := range outcomes[:min(len(outcomes), maxCompactLines)] {
-		texts := summaryVariants(groups[outcome], outcome)
+		texts := describeBackendsLongToShort(groups[outcome], outcome)
 		cp.AddFirstFit(labelIfFirst(i, label), texts[0], texts[1:]...)
 	}
 
@@ -188,7 +188,7 @@ func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend
 			return "", l.Reason, 0
 		})
 		unused = formatGroups(groups, func(g endpointGroup) string {
-			return plural.Count(g.endpoints, "endpoint") + ": " + g.detail
+			return plural.Count(g.endpointCount, "endpoint") + ": " + g.detail
 		})
 	}
 	cp.addLines("left out", plural.Truncate(unused, maxCompactLines))
@@ -205,16 +205,16 @@ func (cp compactPrinter) outcomeSuffix(c explain.Backend) string {
 	return ": " + string(c.Verdict) + ": " + c.OnwardPath
 }
 
-// summaryVariants returns alternative one-line descriptions of backends that share an outcome, from the longest to the
+// describeBackendsLongToShort returns alternative one-line descriptions of backends that share an outcome, from the longest to the
 // shortest.
-func summaryVariants(backends []explain.Backend, outcome string) []string {
+func describeBackendsLongToShort(backends []explain.Backend, outcome string) []string {
 	c := backends[0]
 	if len(backends) == 1 {
 		addr := explain.FormatAddrPort(c.Addr)
 		if outcome != "" { // always name a failing pod, even if the line wraps
-			return []string{addr + formatLocation(c.Pod, c.Node) + outcome}
+			return []string{addr + formatPodAndNode(c.Pod, c.Node) + outcome}
 		}
-		return []string{addr + formatLocation(c.Pod, c.Node), addr + formatLocation("", c.Node)}
+		return []string{addr + formatPodAndNode(c.Pod, c.Node), addr + formatPodAndNode("", c.Node)}
 	}
 
 	var namesWithNodes, names, nodes []string
@@ -230,7 +230,7 @@ func summaryVariants(backends []explain.Backend, outcome string) []string {
 		if c.Addr.Port() != port {
 			port = 0
 		}
-		namesWithNodes = append(namesWithNodes, name+formatLocation("", c.Node))
+		namesWithNodes = append(namesWithNodes, name+formatPodAndNode("", c.Node))
 		names = append(names, name)
 		nodes = append(nodes, c.Node)
 	}

@@ -15,10 +15,10 @@ import (
 type header struct {
 	verdict, cause, fix string
 	// for an unknown verdict: how to settle it, and the verdict based on the known objects
-	findOut, calculatedVerdict string
-	nextObstacle               string   // what would block the connection after the fix
-	advice                     []string // printed in place of a missing fix
-	laterAdvice                []string // printed after the steps
+	howToFindOut, calculatedVerdict string
+	nextObstacle                    string   // what would block the connection after the fix
+	advice                          []string // printed in place of a missing fix
+	adviceAfterSteps                []string // printed after the steps
 }
 
 // mayFail reports whether the connection fails, or may do so.
@@ -30,7 +30,7 @@ func newHeader(r explain.Result, l layout.Layout) header {
 	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
 	// For an unknown verdict, do not repeat as cause and fix what the other header lines already say.
 	if unknown := r.Unknown; unknown.Text != "" {
-		h.findOut = unknown.Fix
+		h.howToFindOut = unknown.Fix
 		h.calculatedVerdict = r.CalculatedHeadline()
 		if h.cause == unknown.Text || h.cause == r.Reason {
 			h.cause = ""
@@ -39,7 +39,7 @@ func newHeader(r explain.Result, l layout.Layout) header {
 			h.fix = ""
 		}
 	} else if l.IsTerminal() && h.cause != "" {
-		h.separateCause(r)
+		h.removeCauseFromVerdict(r)
 	}
 
 	if n := r.NetworkPolicies; n != nil {
@@ -52,16 +52,16 @@ func newHeader(r explain.Result, l layout.Layout) header {
 	}
 
 	// If a failure has no fix, the advice takes its place in the header.
-	if mayFail(r) && h.fix == "" && h.findOut == "" {
+	if mayFail(r) && h.fix == "" && h.howToFindOut == "" {
 		h.advice = advice
 	} else {
-		h.laterAdvice = advice
+		h.adviceAfterSteps = advice
 	}
 	return h
 }
 
-// separateCause removes the cause from the verdict line, because the cause has its own line.
-func (h *header) separateCause(r explain.Result) {
+// removeCauseFromVerdict removes the cause from the verdict line, because the cause has its own line.
+func (h *header) removeCauseFromVerdict(r explain.Result) {
 	before, endsWithCause := strings.CutSuffix(h.verdict, ": "+h.cause)
 	switch {
 	case r.Doubt != "" && strings.HasPrefix(h.cause, r.Doubt):
@@ -195,7 +195,7 @@ func cutFirstClause(text string) (clause, after string) {
 
 func (p printer) printHeader(h header) {
 	p.Add("verdict", h.verdict)
-	p.addIfNotEmpty("find out", h.findOut)
+	p.addIfNotEmpty("find out", h.howToFindOut)
 	p.addIfNotEmpty("if not", h.calculatedVerdict)
 	p.addIfNotEmpty("cause", h.cause)
 	p.addIfNotEmpty("fix", h.fix)

@@ -20,7 +20,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 		p.AddVerbatim("")
 	}
 
-	notes, advice := r.Notes, h.laterAdvice
+	notes, advice := r.Notes, h.adviceAfterSteps
 	if l.IsCompact() {
 		compactPrinter{printer: p, result: r, header: h}.printSteps()
 		notes = slices.DeleteFunc(slices.Clone(notes), h.mentions)

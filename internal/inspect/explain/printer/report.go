@@ -12,8 +12,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxRemarks limits the lines about what was not checked, unless the user asks for all.
-const maxRemarks = 20
+// maxUncheckedLines limits the lines about what was not checked, unless the user asks for all.
+const maxUncheckedLines = 20
 
 // WriteReport prints the result of `minato explain --all`.
 func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
@@ -30,8 +30,8 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 		failures = plural.CollapseSimilar(failures)
 		remarks = plural.CollapseSimilar(remarks)
 		// Hiding a single line would save nothing.
-		if len(remarks) > maxRemarks+1 {
-			remarks = append(remarks[:maxRemarks], fmt.Sprint("and ", len(remarks)-maxRemarks, " more; -v lists them"))
+		if len(remarks) > maxUncheckedLines+1 {
+			remarks = append(remarks[:maxUncheckedLines], fmt.Sprint("and ", len(remarks)-maxUncheckedLines, " more; -v lists them"))
 		}
 	}
 

@@ -106,7 +106,7 @@ func (p printer) printProbe(probe *explain.Probe) {
 }
 
 func formatProbeStep(s explain.ProbeStep) string {
-	return s.Step + " " + s.Target + formatLocation(s.Pod, s.Node) + ": " + formatProbeOutcome(s)
+	return s.Step + " " + s.Target + formatPodAndNode(s.Pod, s.Node) + ": " + formatProbeOutcome(s)
 }
 
 func formatProbeOutcome(s explain.ProbeStep) string {
