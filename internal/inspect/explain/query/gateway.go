@@ -19,8 +19,8 @@ import (
 var gatewayKinds = []string{model.KindGateway, model.KindHTTPRoute, model.KindGRPCRoute, model.KindTLSRoute,
 	model.KindTCPRoute, model.KindUDPRoute}
 
-// anyHost is a placeholder host name for a Gateway whose routes match every host.
-const anyHost = "any.invalid"
+// placeholderHost is a placeholder host name for a Gateway whose routes match every host.
+const placeholderHost = "any.invalid"
 
 // parseGatewayDestination parses gateway/NAME, gateway/NAME:PORT, gateway/NAME=URL, or a route such as httproute/NAME.
 // A route may end in :INDEX to select one rule.
@@ -35,17 +35,17 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 	r := diagnostics.API.Route(ref)
 	if r == nil {
 		return dest, ps.notFoundError(kind, ref.ObjectName, "there is no %s%s", ref,
-			ps.listHint("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
+			ps.notFoundSuffix("`kubectl get %ss -A` lists all of them", strings.ToLower(kind)))
 	}
 
 	// Turn the route into an example of the form gateway/NAME=URL, and parse that instead.
-	example := ps.routeExample(r)
+	example := ps.exampleDestinationForRoute(r)
 	if hasIndex {
 		rule, err := strconv.Atoi(index)
 		if err != nil || rule < 0 || rule >= len(r.Rules) {
 			return dest, explain.InvalidQueryf("%s has no rule %q; give an index of spec.rules, starting at 0", ref, index)
 		}
-		example = ruleExample(ps.Snapshot, r, rule)
+		example = exampleDestinationForRule(ps.Snapshot, r, rule)
 	}
 	if strings.HasPrefix(example, "gateway/") {
 		_, target := splitKind(example)
@@ -75,7 +75,7 @@ func (ps parser) gatewayDestination(
 	switch {
 	case g == nil:
 		return dest, ps.notFoundError(model.KindGateway, n, "there is no Gateway %s%s", n,
-			ps.listHint("`kubectl get gateways -A` lists all Gateways"))
+			ps.notFoundSuffix("`kubectl get gateways -A` lists all Gateways"))
 	case !g.Served:
 		why, _ := diagnostics.DiagnoseMissingClass(g)
 		return dest, explain.InvalidQueryf("minato does not serve %s: %s", g.Ref,
@@ -89,9 +89,9 @@ func (ps parser) gatewayDestination(
 			portMatches := port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port
 			return portMatches && (q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
 		})
-		to = anyHost + ":" + cmp.Or(port, "80")
+		to = placeholderHost + ":" + cmp.Or(port, "80")
 		if i >= 0 {
-			to = ps.listenerExample(g, g.AllListeners()[i])
+			to = ps.exampleURLForListener(g, g.AllListeners()[i])
 		} else if port != "" && explain.ParsePort(port) == 0 {
 			return dest, explain.InvalidQueryf("%s has no listener named %q: it has %s", g.Ref, port, cause.FormatListeners(g))
 		}
@@ -101,7 +101,7 @@ func (ps parser) gatewayDestination(
 	dest, err = ps.parseDestination(q)
 	dest.Gateway = g
 	dest.Route = r
-	if dest.Name == anyHost {
+	if dest.Name == placeholderHost {
 		dest.Name = ""
 	}
 	return dest, err
@@ -110,16 +110,16 @@ func (ps parser) gatewayDestination(
 // ExampleDestination returns a destination that matches a rule of a route, and that is safe to display. If the URL
 // would contain a credential, it returns a reference to the rule instead.
 func ExampleDestination(s *model.Snapshot, r *model.Route, rule int) string {
-	example := ruleExample(s, r, rule)
+	example := exampleDestinationForRule(s, r, rule)
 	if redact.URL(example) != example {
 		return fmt.Sprintf("%s/%s:%d", strings.ToLower(r.Ref.Kind), r.Ref.ObjectName, rule)
 	}
 	return example
 }
 
-// ruleExample returns a destination of the form gateway/NAME=URL that matches a rule. If the route is attached to no
+// exampleDestinationForRule returns a destination of the form gateway/NAME=URL that matches a rule. If the route is attached to no
 // listener, it returns a reference to the route.
-func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
+func exampleDestinationForRule(s *model.Snapshot, r *model.Route, rule int) string {
 	for _, p := range r.Parents {
 		g := s.GatewayAPI.Gateway(p.Gateway)
 		if g == nil || len(p.Attachments) == 0 {
@@ -135,8 +135,8 @@ func ruleExample(s *model.Snapshot, r *model.Route, rule int) string {
 	return strings.ToLower(r.Ref.Kind) + "/" + r.Ref.ObjectName.String()
 }
 
-// listenerExample returns a URL for the first route of a listener, if it has one.
-func (ps parser) listenerExample(g *model.Gateway, l *model.Listener) string {
+// exampleURLForListener returns a URL for the first route of a listener, if it has one.
+func (ps parser) exampleURLForListener(g *model.Gateway, l *model.Listener) string {
 	for _, r := range ps.Gateways().ChildRoutes(g.Ref.ObjectName) {
 		if route.IsAttached(r, l.Ref) {
 			return exampleURL(l, r.Hostnames, examplePath(r, 0))
@@ -169,7 +169,7 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 	if i := slices.IndexFunc(hostnames, func(h string) bool { return model.HostnameCovers(host, h) }); i >= 0 {
 		host = hostnames[i]
 	}
-	host = cmp.Or(strings.Replace(host, "*", "any", 1), anyHost)
+	host = cmp.Or(strings.Replace(host, "*", "any", 1), placeholderHost)
 
 	switch scheme := strings.ToLower(string(l.Protocol)); {
 	case scheme == "http" && l.Port == 80, scheme == "https" && l.Port == 443:
@@ -180,9 +180,9 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 	return fmt.Sprintf("%s://%s:%d", l.Protocol.Transport(), host, l.Port)
 }
 
-// routeExample returns a destination for a route. It prefers a listener whose connections are forwarded to the route,
-// and otherwise uses ruleExample for the first rule.
-func (ps parser) routeExample(r *model.Route) string {
+// exampleDestinationForRoute returns a destination for a route. It prefers a listener whose connections are forwarded to the route,
+// and otherwise uses exampleDestinationForRule for the first rule.
+func (ps parser) exampleDestinationForRoute(r *model.Route) string {
 	for _, p := range r.Parents {
 		g := ps.Snapshot.GatewayAPI.Gateway(p.Gateway)
 		if g == nil {
@@ -194,5 +194,5 @@ func (ps parser) routeExample(r *model.Route) string {
 			}
 		}
 	}
-	return ruleExample(ps.Snapshot, r, 0)
+	return exampleDestinationForRule(ps.Snapshot, r, 0)
 }

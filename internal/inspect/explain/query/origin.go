@@ -31,7 +31,7 @@ func (ps parser) parseOrigin(q explain.Query) (explain.Origin, error) {
 		n := ps.Snapshot.NodeByName(rest)
 		if n == nil {
 			return explain.Origin{}, ps.notFoundError("Node", model.ObjectName{Name: rest},
-				"there is no node %q%s", rest, ps.listHint("`kubectl get nodes` shows all nodes"))
+				"there is no node %q%s", rest, ps.notFoundSuffix("`kubectl get nodes` shows all nodes"))
 		}
 		return explain.NodeOrigin(n), nil
 	}

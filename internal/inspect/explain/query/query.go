@@ -44,9 +44,9 @@ func (ps parser) notFoundError(kind string, n model.ObjectName, format string, v
 	return explain.InvalidQueryf(format, v...)
 }
 
-// listHint returns the end of a not-found error: a kubectl command that lists such objects, or " in the files" if
+// notFoundSuffix returns the end of a not-found error: a kubectl command that lists such objects, or " in the files" if
 // kubectl does not apply.
-func (ps parser) listHint(format string, v ...any) string {
+func (ps parser) notFoundSuffix(format string, v ...any) string {
 	return cmp.Or(ps.KubectlAdvice(": "+format, v...), " in the files")
 }
 
@@ -118,7 +118,7 @@ func (ps parser) findPod(kind string, n model.ObjectName) (p model.Pod, err erro
 		}
 	}
 
-	hint := ps.listHint("`kubectl get pods -n %s` shows all pods", n.Namespace)
+	hint := ps.notFoundSuffix("`kubectl get pods -n %s` shows all pods", n.Namespace)
 	switch {
 	case !found && kind == "Pod":
 		return p, explain.InvalidQueryf("there is no pod %s%s", n, hint)
@@ -153,7 +153,7 @@ func (ps parser) ingressURL(n model.IngressName) (string, error) {
 	ing := ps.Snapshot.Ingress(n)
 	if ing == nil {
 		return "", ps.notFoundError("Ingress", n, "there is no Ingress %s%s", n,
-			ps.listHint("`kubectl get ingresses -A` lists all Ingresses"))
+			ps.notFoundSuffix("`kubectl get ingresses -A` lists all Ingresses"))
 	}
 
 	u := url.URL{Scheme: "http", Path: "/"}
