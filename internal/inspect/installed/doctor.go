@@ -56,8 +56,8 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	var f findings
 	f.checkComponents(s)
 	f.checkPods(s)
-	f.checkCoordination(s)
-	f.checkSpread(s)
+	f.checkCrossPodState(s)
+	f.checkReplicaSpread(s)
 
 	var proxies []Pod
 	for _, p := range s.Pods {
@@ -67,10 +67,10 @@ func (c *Cluster) Doctor(ctx context.Context) ([]checklist.Result, error) {
 	}
 
 	if slices.ContainsFunc(s.Pods, func(p PodStatus) bool { return isAgent(p.Pod) }) {
-		c.checkCoverage(ctx, &f, s)
+		c.checkEveryNodeHasAgent(ctx, &f, s)
 	}
 	if nodes := groupAgentsByNode(proxies); len(nodes) > 0 {
-		c.checkNodes(ctx, &f, nodes)
+		c.checkNodeKernels(ctx, &f, nodes)
 	}
 
 	f.add("not checked", checklist.Warn, "", s.NotChecked...)
@@ -93,11 +93,11 @@ func (f *findings) checkComponents(s Status) {
 		f.add("jobs", checklist.Warn, warning.Advice, warning.Text)
 	}
 
-	for _, fault := range s.faults {
+	for _, fault := range s.workloadFaults {
 		f.add("workloads", checklist.Fail, fault.Advice, fault.Text)
 	}
 
-	for _, hint := range s.hints {
+	for _, hint := range s.missingValues {
 		f.add("values", checklist.Warn, hint.Advice, hint.Text)
 	}
 }
@@ -141,9 +141,9 @@ func (f *findings) checkPods(s Status) {
 	}
 }
 
-// checkCoordination checks the state that spans pods: leader election, heartbeats, announcements, BGP sessions and
+// checkCrossPodState checks the state that spans pods: leader election, heartbeats, announcements, BGP sessions and
 // whether the DNS pods receive queries.
-func (f *findings) checkCoordination(s Status) {
+func (f *findings) checkCrossPodState(s Status) {
 	var leaders, unannounced []string
 	var agents, dns, servingDNS int
 	for _, p := range s.Pods {
@@ -202,9 +202,9 @@ func (f *findings) checkCoordination(s Status) {
 	}
 }
 
-// checkSpread looks for replicas that share one node. That happens if the other nodes become ready later, because the
+// checkReplicaSpread looks for replicas that share one node. That happens if the other nodes become ready later, because the
 // scheduler never moves a pod.
-func (f *findings) checkSpread(s Status) {
+func (f *findings) checkReplicaSpread(s Status) {
 	nodes := map[string]bool{}
 	replicas := map[string][]Pod{}
 	for _, p := range s.Pods {
@@ -233,8 +233,8 @@ func (f *findings) checkSpread(s Status) {
 	}
 }
 
-// checkCoverage looks for nodes without an agent.
-func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
+// checkEveryNodeHasAgent looks for nodes without an agent.
+func (c *Cluster) checkEveryNodeHasAgent(ctx context.Context, f *findings, s Status) {
 	ctx, cancel := context.WithTimeout(ctx, c.longTimeout())
 	defer cancel()
 
@@ -261,8 +261,8 @@ func (c *Cluster) checkCoverage(ctx context.Context, f *findings, s Status) {
 		uncovered.lines()...)
 }
 
-// checkNodes examines the kernels of the nodes whose agents have answered.
-func (c *Cluster) checkNodes(ctx context.Context, f *findings, nodes []node) {
+// checkNodeKernels examines the kernels of the nodes whose agents have answered.
+func (c *Cluster) checkNodeKernels(ctx context.Context, f *findings, nodes []node) {
 	differences, errs := c.diffNodes(ctx, nodes)
 	machines := make([]report.Machine, len(nodes))
 	machineErrs := make([]error, len(nodes))

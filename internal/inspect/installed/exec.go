@@ -16,7 +16,7 @@ type uncheckedError struct{ text string }
 
 func (e uncheckedError) Error() string { return e.text }
 
-var errTooOld = uncheckedError{"this release of minato is too old to be queried; upgrade it"}
+var errAgentTooOld = uncheckedError{"this release of minato is too old to be queried; upgrade it"}
 
 // urlHost encodes the pod's container, namespace and name as a URL host, which dialPod decodes. The name comes last
 // because it is the only part that may contain dots.
@@ -28,7 +28,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 	container, rest, _ := strings.Cut(host, ".")
 	namespace, name, _ := strings.Cut(rest, ".")
 	// If pods/exec was already denied in this namespace, do not try again for every pod.
-	if err, ok := c.execDenied.Load(namespace); ok {
+	if err, ok := c.execDeniedByNamespace.Load(namespace); ok {
 		return nil, err.(error)
 	}
 
@@ -37,7 +37,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 
 	conn, err := podexec.Command{
 		API:       c.api,
-		REST:      c.rest,
+		REST:      c.restConfig,
 		Namespace: namespace,
 		Pod:       name,
 		Container: container,
@@ -51,10 +51,10 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 	text := strings.NewReplacer("unable to upgrade connection: ", "", `pods "`+name+`"`, "the pod").Replace(err.Error())
 	switch {
 	case strings.Contains(text, "flag provided but not defined: -"+controlsocket.PodFlag):
-		return nil, errTooOld
+		return nil, errAgentTooOld
 	case strings.Contains(text, `cannot create resource "pods/exec"`):
 		err = uncheckedError{"this account lacks the permission `create pods/exec` in namespace " + namespace}
-		c.execDenied.Store(namespace, err)
+		c.execDeniedByNamespace.Store(namespace, err)
 		return nil, err
 	case strings.Contains(text, " is forbidden: "), strings.Contains(text, " denied the request"): // admission policy
 		return nil, uncheckedError{"the API does not allow pods/exec: " + text}

@@ -61,7 +61,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	}
 
 	agent, agentReport, err := c.findServingPod(ctx, filter(pods, isAgent), "")
-	if errors.Is(err, errNoComponent) {
+	if errors.Is(err, errComponentNotRunning) {
 		return AgentNotes{}
 	}
 	if err != nil {
@@ -103,7 +103,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		pools, _ := getJSON[*report.Pools](ctx, c, agent, "/inspect/"+report.InspectPools,
 			url.Values{"bgp": {"true"}}, c.Timeout)
 		if pools != nil { // otherwise explain uses the custom resources, or reports the announcer as unknown
-			w.Snapshot = withPools(w.Snapshot, pools)
+			w.Snapshot = withAgentPools(w.Snapshot, pools)
 		}
 	}
 
@@ -130,9 +130,9 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	return notes
 }
 
-// withPools returns a copy of s with an agent's load balancer configuration. It also takes the node labels from the
+// withAgentPools returns a copy of s with an agent's load balancer configuration. It also takes the node labels from the
 // agent, because a snapshot keeps only the labels that its own configuration selects on.
-func withPools(s *model.Snapshot, pools *report.Pools) *model.Snapshot {
+func withAgentPools(s *model.Snapshot, pools *report.Pools) *model.Snapshot {
 	updated := s.Edit(func(e *model.Editor) {
 		for name, labels := range pools.NodeLabels {
 			if n := s.NodeByName(name); n != nil {
@@ -263,7 +263,7 @@ func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (reason str
 
 	_ = n.withAgent(node, func(p Pod) error {
 		if n.reports[node] == nil {
-			r, err := n.servingReport(p)
+			r, err := n.fetchServingReport(p)
 			if err != nil {
 				return err
 			}

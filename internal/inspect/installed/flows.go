@@ -24,9 +24,9 @@ import (
 // flowList merges the connection lists of several nodes into one output.
 type flowList struct {
 	*Cluster
-	query url.Values
-	watch bool
-	stop  context.CancelCauseFunc // cancels the requests to all nodes when writing the output fails
+	query          url.Values
+	isWatch        bool
+	cancelRequests context.CancelCauseFunc // cancels the requests to all nodes when writing the output fails
 
 	mu          sync.Mutex // guards the fields below
 	out         *printer.Writer
@@ -50,11 +50,11 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 	defer stop(nil)
 
 	l := &flowList{
-		Cluster: c,
-		watch:   q.Watch,
-		stop:    stop,
-		out:     printer.NewWriter(w, q.Output, q.Watch),
-		query:   url.Values{"selector": {q.Selector}, "namespace": {q.Namespace}},
+		Cluster:        c,
+		isWatch:        q.Watch,
+		cancelRequests: stop,
+		out:            printer.NewWriter(w, q.Output, q.Watch),
+		query:          url.Values{"selector": {q.Selector}, "namespace": {q.Namespace}},
 	}
 	if q.Watch {
 		l.query.Set("watch", "true")
@@ -68,7 +68,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 
 	forEachParallel(len(nodes), func(i int) {
 		defer close(nodeDone[i])
-		body, clients, err := l.openNode(ctx, nodes[i])
+		body, clients, err := l.requestNodeFlows(ctx, nodes[i])
 		// Without --watch, the nodes are queried in parallel but print in order.
 		if !q.Watch && i > 0 {
 			<-nodeDone[i-1]
@@ -81,8 +81,8 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 
 		// A watch ends only if the node fails, so tell the user at once. The other nodes continue.
 		if q.Watch && ctx.Err() == nil && !isNotFound(err) {
-			l.withOutput(func() error {
-				lost(incompleteError(nodes[i:i+1], errs[i:i+1]))
+			l.withOutputLock(func() error {
+				lost(unreachedNodesError(nodes[i:i+1], errs[i:i+1]))
 				return nil
 			})
 		}
@@ -93,7 +93,7 @@ func (c *Cluster) Flows(ctx context.Context, q controlsocket.Query, w io.Writer,
 // finish completes the output and returns the command's overall error. errs has one element per node.
 func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error {
 	if err := context.Cause(ctx); err != nil {
-		if l.watch && errors.Is(err, context.Canceled) {
+		if l.isWatch && errors.Is(err, context.Canceled) {
 			return nil
 		}
 		return err
@@ -104,20 +104,20 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 	if i := slices.IndexFunc(errs, isNotFound); i >= 0 && !anySucceeded {
 		return errs[i]
 	}
-	if l.watch {
+	if l.isWatch {
 		return errors.New("no node is left to watch")
 	}
 
-	missing := incompleteError(nodes, errs)
+	missing := unreachedNodesError(nodes, errs)
 	if missing != nil {
 		l.emptyReason = "" // the other nodes may have connections
 	}
 	return errors.Join(l.out.End(l.emptyReason), missing)
 }
 
-// openNode requests the connections of a node. clients maps the IPs of the node's pods to their names; it is empty if
+// requestNodeFlows requests the connections of a node. clients maps the IPs of the node's pods to their names; it is empty if
 // the account may not list pods in all namespaces.
-func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, clients map[netip.Addr]string,
+func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCloser, clients map[netip.Addr]string,
 	err error) {
 	err = n.tryAgents(func(p Pod) (err error) {
 		body, err = l.sendRequest(ctx, p, "/flows", l.query, l.longTimeout())
@@ -153,8 +153,8 @@ func (l *flowList) openNode(ctx context.Context, n node) (body io.ReadCloser, cl
 
 // printFlows prints the connections that a node sends. It returns nil at the end of a complete list.
 func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) error {
-	if l.watch {
-		l.withOutput(l.out.Begin)
+	if l.isWatch {
+		l.withOutputLock(l.out.Begin)
 	}
 
 	objects := json.NewDecoder(body)
@@ -174,25 +174,25 @@ func (l *flowList) printFlows(body io.Reader, clients map[netip.Addr]string) err
 
 		switch f.Event {
 		case report.EventEnd:
-			l.withOutput(func() error {
+			l.withOutputLock(func() error {
 				l.emptyReason = f.Reason
 				return nil
 			})
 			return nil
 		case printer.EventMissed:
-			l.withOutput(func() error { return l.out.WriteMissed(f.Node) })
+			l.withOutputLock(func() error { return l.out.WriteMissed(f.Node) })
 		default:
 			f.ClientPod = clients[f.Client.Addr()]
-			l.withOutput(func() error { return l.out.WriteFlow(f) })
+			l.withOutputLock(func() error { return l.out.WriteFlow(f) })
 		}
 	}
 }
 
-// withOutput calls f with exclusive access to the output. If f fails, the requests to all nodes are canceled.
-func (l *flowList) withOutput(f func() error) {
+// withOutputLock calls f with exclusive access to the output. If f fails, the requests to all nodes are canceled.
+func (l *flowList) withOutputLock(f func() error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := f(); err != nil {
-		l.stop(err)
+		l.cancelRequests(err)
 	}
 }

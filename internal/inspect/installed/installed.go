@@ -41,11 +41,11 @@ type Cluster struct {
 	// pods are checked.
 	ReadOverview func(context.Context, kubernetes.Interface) (report.Overview, error)
 
-	rest         *rest.Config
-	api          kubernetes.Interface
-	namespace    string
-	podTransport *http.Transport
-	execDenied   sync.Map // namespace → error, where pods/exec is forbidden; cleared by findPods
+	restConfig            *rest.Config
+	api                   kubernetes.Interface
+	agentNamespace        string
+	podTransport          *http.Transport
+	execDeniedByNamespace sync.Map // namespace → error, where pods/exec is forbidden; cleared by findPods
 }
 
 // Open returns the Cluster for a kubeconfig and context; empty values select kubectl's defaults. namespace is the
@@ -67,7 +67,7 @@ func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 		return nil, err
 	}
 
-	c := &Cluster{Timeout: 15 * time.Second, rest: cfg, api: api, namespace: namespace}
+	c := &Cluster{Timeout: 15 * time.Second, restConfig: cfg, api: api, agentNamespace: namespace}
 	c.podTransport = &http.Transport{
 		DialContext:     c.dialPod,
 		MaxIdleConns:    maxParallelRequests,
@@ -127,8 +127,8 @@ var ErrNotInstalled = errors.New("minato is not installed in this cluster")
 // Anyone who can create pods can give them minato's labels, so only the default namespaces and the one that the user
 // names are trusted. If those have no agent, a single other namespace with hostNetwork agents is accepted too.
 func (c *Cluster) findPods(ctx context.Context, node string) (result []Pod, forbidden []string, err error) {
-	c.execDenied.Clear()
-	for _, namespace := range slices.Compact([]string{cmp.Or(c.namespace, kube.InstallNamespace), "kube-system"}) {
+	c.execDeniedByNamespace.Clear()
+	for _, namespace := range slices.Compact([]string{cmp.Or(c.agentNamespace, kube.InstallNamespace), "kube-system"}) {
 		listed, err := c.listPods(ctx, namespace)
 		if apierrors.IsForbidden(err) {
 			forbidden = append(forbidden, namespace)
@@ -138,7 +138,7 @@ func (c *Cluster) findPods(ctx context.Context, node string) (result []Pod, forb
 		result = append(result, listed...)
 	}
 
-	if c.namespace == "" && !slices.ContainsFunc(result, isAgent) {
+	if c.agentNamespace == "" && !slices.ContainsFunc(result, isAgent) {
 		elsewhere, err := c.findInOtherNamespaces(ctx)
 		if err != nil {
 			return nil, nil, err

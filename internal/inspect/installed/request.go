@@ -46,7 +46,7 @@ func (c *Cluster) sendRequest(
 		ctx:       ctx,
 		cancel:    cancel,
 		timeout:   timeout,
-		watch:     params.Has("watch"),
+		isWatch:   params.Has("watch"),
 		idleTimer: time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no answer within %s", timeout)) }),
 	}
 	// Here the timer limits the wait for the response. Later, Read restarts it unless the request is a watch.
@@ -86,11 +86,11 @@ type responseBody struct {
 	cancel    context.CancelCauseFunc
 	idleTimer *time.Timer
 	timeout   time.Duration
-	watch     bool
+	isWatch   bool
 }
 
 func (b *responseBody) Read(p []byte) (int, error) {
-	if !b.watch {
+	if !b.isWatch {
 		b.idleTimer.Reset(b.timeout)
 		defer b.idleTimer.Stop()
 	}
@@ -231,9 +231,9 @@ func (g namesByMessage) lines() (lines []string) {
 	return lines
 }
 
-// incompleteError returns an error that names the nodes that did not respond, or nil if all did. errs has one element
+// unreachedNodesError returns an error that names the nodes that did not respond, or nil if all did. errs has one element
 // per node.
-func incompleteError(nodes []node, errs []error) error {
+func unreachedNodesError(nodes []node, errs []error) error {
 	failures := namesByMessage{}
 	for i, err := range errs {
 		if err != nil {

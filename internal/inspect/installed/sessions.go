@@ -35,14 +35,14 @@ func mergeSessions(pods []PodStatus) (sessions []status.BGPSession) {
 // sessionStates records which of the reported BGP sessions are up.
 type sessionStates struct {
 	// keyed by node and peer
-	up    map[[2]string]bool
-	anyUp bool
+	upByNodeAndPeer map[[2]string]bool
+	anyUp           bool
 }
 
 func newSessionStates(sessions []status.BGPSession) sessionStates {
-	states := sessionStates{up: map[[2]string]bool{}}
+	states := sessionStates{upByNodeAndPeer: map[[2]string]bool{}}
 	for _, s := range sessions {
-		states.up[[2]string{s.Node, s.Peer}] = s.Up
+		states.upByNodeAndPeer[[2]string{s.Node, s.Peer}] = s.Up
 		states.anyUp = states.anyUp || s.Up
 	}
 	return states
@@ -52,13 +52,13 @@ func newSessionStates(sessions []status.BGPSession) sessionStates {
 func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 	plan.Entries = slices.Clone(plan.Entries)
 	// unknown is set if some session was not reported by its agent.
-	unknown := false
+	hasUnreportedSession := false
 	for i, e := range plan.Entries {
 		allDown := true
 		for _, peer := range e.Peers {
-			up, known := s.up[[2]string{e.Node, peer}]
+			up, known := s.upByNodeAndPeer[[2]string{e.Node, peer}]
 			plan.Advertised = plan.Advertised || up
-			unknown = unknown || !known
+			hasUnreportedSession = hasUnreportedSession || !known
 			allDown = allDown && known && !up
 		}
 		plan.Entries[i].Down = allDown
@@ -68,7 +68,7 @@ func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 	plan.Advertised = plan.Advertised || (plan.OmittedEntries > 0 && s.anyUp)
 	switch {
 	case plan.Advertised || len(plan.Entries) == 0:
-	case unknown:
+	case hasUnreportedSession:
 		plan.Reason = "no BGP session for it is known to be up; not all agents have reported theirs"
 	default:
 		plan.Reason = "all BGP sessions for it are down"
@@ -113,7 +113,7 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 		errs[i] = n.errsByNode[nodes[i]]
 		if reports[i] == nil && errs[i] == nil {
 			errs[i] = n.nodes[nodes[i]].tryAgents(func(p Pod) (err error) {
-				reports[i], err = n.servingReport(p)
+				reports[i], err = n.fetchServingReport(p)
 				return err
 			})
 		}
@@ -129,8 +129,8 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	return sessions
 }
 
-// servingReport fetches an agent's report, and fails if the agent does not serve its node.
-func (n *nodeReader) servingReport(p Pod) (*report.Pod, error) {
+// fetchServingReport fetches an agent's report, and fails if the agent does not serve its node.
+func (n *nodeReader) fetchServingReport(p Pod) (*report.Pod, error) {
 	r, err := n.fetchReport(n.ctx, p)
 	if err != nil || !r.Serving {
 		return nil, cmp.Or(err, errNotServing)

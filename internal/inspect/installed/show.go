@@ -40,7 +40,7 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 	}
 
 	p, _, err := c.findServingPod(ctx, pods, componentForView(view))
-	if errors.Is(err, errNoComponent) {
+	if errors.Is(err, errComponentNotRunning) {
 		err = fmt.Errorf("there are no %s to show: %w", view, err)
 	}
 	if err != nil {
@@ -62,9 +62,9 @@ func (c *Cluster) Show(ctx context.Context, view, pod string, q controlsocket.Qu
 }
 
 var (
-	errNoComponent    = errors.New("no minato pod here runs the component")
-	errNotServing     = errors.New("the agent does not serve its node now")
-	errReportRejected = errors.New("the report is not the wanted one")
+	errComponentNotRunning = errors.New("no minato pod here runs the component")
+	errNotServing          = errors.New("the agent does not serve its node now")
+	errReportRejected      = errors.New("the report is not the wanted one")
 )
 
 // findServingPod returns a pod that responds and runs component, with its report. An empty component matches any pod.
@@ -73,7 +73,7 @@ func (c *Cluster) findServingPod(ctx context.Context, pods []Pod, component stri
 	slices.SortStableFunc(pods, func(a, b Pod) int { return cmp.Compare(podRank(a, component), podRank(b, component)) })
 	pods = pods[:min(len(pods), maxParallelRequests)]
 
-	reports, errs := c.raceReports(ctx, pods, func(r *report.Pod) bool {
+	reports, errs := c.fetchFirstAcceptedReport(ctx, pods, func(r *report.Pod) bool {
 		return r.Serving && (component == "" || r.Serves(component))
 	})
 
@@ -96,7 +96,7 @@ func (c *Cluster) findServingPod(ctx context.Context, pods []Pod, component stri
 	// All agents run the same components, so one agent without the component speaks for the rest.
 	onlyAgents := !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) })
 	if len(failures) == 0 || (withoutComponent > 0 && onlyAgents) {
-		return Pod{}, nil, fmt.Errorf("%w %s", errNoComponent, component)
+		return Pod{}, nil, fmt.Errorf("%w %s", errComponentNotRunning, component)
 	}
 	return Pod{}, nil, errors.New(strings.Join(failures.lines(), "; "))
 }
@@ -117,10 +117,10 @@ func podRank(p Pod, component string) int {
 	return rank
 }
 
-// raceReports fetches reports from pods until accept returns true for one. Only accepted reports have a nil error. The
+// fetchFirstAcceptedReport fetches reports from pods until accept returns true for one. Only accepted reports have a nil error. The
 // first pod nearly always succeeds, so the others are queried only if it fails or is slow, as when its node has just
 // died.
-func (c *Cluster) raceReports(ctx context.Context, pods []Pod, accept func(*report.Pod) bool) ([]*report.Pod, []error) {
+func (c *Cluster) fetchFirstAcceptedReport(ctx context.Context, pods []Pod, accept func(*report.Pod) bool) ([]*report.Pod, []error) {
 	reports := make([]*report.Pod, len(pods))
 	errs := make([]error, len(pods))
 	ctx, stop := context.WithCancel(ctx)
@@ -167,7 +167,7 @@ func (c *Cluster) Diff(ctx context.Context, q controlsocket.Query, w io.Writer) 
 	if err := report.WriteDifferences(w, q.Output, differences); err != nil {
 		return false, err
 	}
-	return len(differences) == 0, incompleteError(nodes, errs)
+	return len(differences) == 0, unreachedNodesError(nodes, errs)
 }
 
 func (c *Cluster) diffNodes(ctx context.Context, nodes []node) (differences []report.Difference, errs []error) {

@@ -31,8 +31,8 @@ type Status struct {
 	NotChecked []string                  `json:"notChecked,omitempty"`
 
 	// Structured details for Doctor. Some of them are also in Problems and Warnings.
-	duplicateAnnouncements, leaderProblems []string
-	faults, hints, componentWarnings       []report.Fault
+	duplicateAnnouncements, leaderProblems           []string
+	workloadFaults, missingValues, componentWarnings []report.Fault
 }
 
 // PodStatus is the state of one pod.
@@ -42,7 +42,7 @@ type PodStatus struct {
 	State   string      `json:"state"`            // a short summary; details are in Report
 	Report  *report.Pod `json:"report,omitempty"` // nil if the pod did not respond
 
-	err error // why Report is nil
+	reportErr error // why Report is nil
 }
 
 // Status queries all pods, or only those on node if it is not empty. It returns ErrNotInstalled if the cluster has no
@@ -74,11 +74,11 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	statuses := make([]PodStatus, len(pods))
 	forEachParallel(len(pods), func(i int) {
 		statuses[i].Pod = pods[i]
-		statuses[i].Report, statuses[i].err = c.fetchReport(ctx, pods[i])
+		statuses[i].Report, statuses[i].reportErr = c.fetchReport(ctx, pods[i])
 	})
 
 	s := buildStatus(statuses, node == "")
-	s.API = c.rest.Host
+	s.API = c.restConfig.Host
 	if node == "" {
 		s.addOverview(overview)
 	}
@@ -112,7 +112,7 @@ func buildStatus(pods []PodStatus, allNodes bool) Status {
 		p.State, p.Healthy = p.evaluateHealth(served[p.Node])
 		s.Healthy = s.Healthy && p.Healthy
 		if p.isUnchecked() {
-			notChecked.add(p.err.Error(), p.Name)
+			notChecked.add(p.reportErr.Error(), p.Name)
 		}
 	}
 
@@ -141,8 +141,8 @@ func (s *Status) addOverview(overview report.Overview) {
 
 	overview.AddAddressOutages(s.Addresses, allocation)
 	s.Components = overview.Components
-	s.faults = overview.Faults
-	s.hints = overview.Hints
+	s.workloadFaults = overview.Faults
+	s.missingValues = overview.Hints
 	s.componentWarnings = overview.Warnings
 
 	for _, component := range s.Components {
@@ -156,7 +156,7 @@ func (s *Status) addOverview(overview report.Overview) {
 	s.Healthy = s.Healthy && len(s.Problems) == 0
 }
 
-func (p PodStatus) isUnchecked() bool { return errors.As(p.err, new(uncheckedError)) }
+func (p PodStatus) isUnchecked() bool { return errors.As(p.reportErr, new(uncheckedError)) }
 
 // evaluateHealth returns a short description of the pod's state, and whether it is healthy. nodeServed is true if some
 // agent serves the pod's node.
@@ -172,7 +172,7 @@ func (p PodStatus) evaluateHealth(nodeServed bool) (state string, healthy bool) 
 	case p.isUnchecked():
 		return "not Ready, and not asked", false
 	case r == nil:
-		return "no answer: " + p.err.Error(), false
+		return "no answer: " + p.reportErr.Error(), false
 	case len(r.Faults()) > 0:
 		return "failing", false
 	case !r.Serving && !nodeServed:
