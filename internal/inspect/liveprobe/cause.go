@@ -22,8 +22,8 @@ func (e *evaluator) policiesMayBlock() bool {
 		(p != nil && p.Enforced && (!e.result.Target.IsInstance || slices.ContainsFunc(p.Decisions, undecided)))
 }
 
-// ifPolicies returns text if NetworkPolicies could have caused the failure, and "" otherwise.
-func (e *evaluator) ifPolicies(text string) string {
+// textIfPoliciesMayBlock returns text if NetworkPolicies could have caused the failure, and "" otherwise.
+func (e *evaluator) textIfPoliciesMayBlock(text string) string {
 	if e.policiesMayBlock() {
 		return text
 	}
@@ -40,7 +40,7 @@ func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 	case lookup.Outcome == NoAnswer:
 		f.reason = "the client's DNS server does not answer"
 		f.advice = []string{"`minato explain svc/kube-system/kube-dns:53 --protocol udp --probe`, with the same --from, " +
-			"tests the way to the cluster's DNS" + e.ifPolicies("; a NetworkPolicy must allow egress to port 53")}
+			"tests the way to the cluster's DNS" + e.textIfPoliciesMayBlock("; a NetworkPolicy must allow egress to port 53")}
 		if e.result.From.Kind != "pod" {
 			f.advice = []string{"check the name servers of the machine"}
 		}
@@ -96,8 +96,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 
 	working := slices.DeleteFunc(slices.Clone(e.backends), func(b backend) bool { return !b.Outcome.isSuccess() })
 	// A `minato up` cluster has no kube-proxy, bridge or cloud that could be at fault.
-	onlyMinatoInvolved := r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !e.resolvedElsewhere() &&
-		r.BGP == nil && e.untried == 0 && !e.policiesMayBlock()
+	onlyMinatoInvolved := r.Target.IsInstance && (r.Kind != "" || r.HTTP != nil) && !e.resolvedToUnexpectedAddr() &&
+		r.BGP == nil && e.untriedBackends == 0 && !e.policiesMayBlock()
 	clientIsBackend := slices.ContainsFunc(working, func(b backend) bool { return b.Addr.Addr() == r.From.Addr })
 	podTimedOut := r.From.Kind == "pod" && o.Outcome == TimedOut
 
@@ -108,10 +108,10 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 			f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
 		}
 		f.advice = []string{"`minato status` and `minato diff` show what is wrong on " + node}
-	case r.UsesDSR() && o.Outcome == TimedOut && !e.resolvedElsewhere():
+	case r.UsesDSR() && o.Outcome == TimedOut && !e.resolvedToUnexpectedAddr():
 		f.advice = []string{"check the firewalls on the way, and that switches and hypervisors let every node reply from " +
 			e.targetAddr().Addr().String() + "; if they do not, remove the annotation " + model.DSRAnnotation}
-	case r.HTTP != nil && e.resolvedElsewhere():
+	case r.HTTP != nil && e.resolvedToUnexpectedAddr():
 		f.reason += ", so the request does not reach " + r.ProxyName()
 		f.cause = fmt.Sprintf("%s resolves to %s, and %s is at %s", e.steps.Name, e.observed.Addr,
 			r.ProxyName(), e.steps.Addr)
@@ -123,13 +123,13 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
 		}
 	// No Service frontend is involved, or not the calculated one.
-	case r.Kind == "" || e.resolvedElsewhere():
+	case r.Kind == "" || e.resolvedToUnexpectedAddr():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
-		if r.Service == "" && r.Reason != "" && !e.resolvedElsewhere() {
+		if r.Service == "" && r.Reason != "" && !e.resolvedToUnexpectedAddr() {
 			f.reason += "; " + r.Reason
 			f.advice = slices.Concat(r.Advice, f.advice)
 		}
-	case r.From.Kind == "lan" && e.alternateNodePort.Outcome.isSuccess():
+	case r.From.Kind == "lan" && e.alternateNodePortTry.Outcome.isSuccess():
 		f.reason += fmt.Sprintf(", but %s on a node with a backend answers, so %s does not forward packets to other nodes",
 			r.Target.AlternateNodePort, node)
 		advice := "on " + node + ", check the policy and the rules of the FORWARD chain, and " + "net.ipv4.ip_forward"
@@ -152,7 +152,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 		f.advice = []string{"check the routes and firewalls between this machine and the nodes, and those of " + node}
 	case len(working) == 0:
 		f.advice = []string{"check the Service proxy of " + node +
-			e.ifPolicies(", and the NetworkPolicies of the client and the backends")}
+			e.textIfPoliciesMayBlock(", and the NetworkPolicies of the client and the backends")}
 	// A pod can reach itself through a Service only in hairpin mode.
 	case clientIsBackend && podTimedOut && (len(working) == 1 || failed < len(e.observed.Tries)):
 		f.reason += ", but its backends answer; the client is one of them, and probably cannot reach itself this way"
@@ -162,8 +162,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 			"the bridge of " + node + " does not pass packets to netfilter"
 		f.advice = []string{"on " + node + ", run `modprobe br_netfilter` and set net.bridge.bridge-nf-call-iptables=1; " +
 			"if that is so already, check its Service proxy"}
-	case e.untried > 0 && failed < len(e.observed.Tries):
-		f.reason += fmt.Sprintf(": one of the %d backends that were not tried may be broken", e.untried)
+	case e.untriedBackends > 0 && failed < len(e.observed.Tries):
+		f.reason += fmt.Sprintf(": one of the %d backends that were not tried may be broken", e.untriedBackends)
 		f.advice = []string{"probe single backends by their addresses, and check the Service proxy of " + node}
 	default:
 		f.reason += ", but its backends answer: the Service proxy of " + node + " probably does not forward it"
@@ -223,10 +223,10 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 	return "", ""
 }
 
-// diagnoseGatewayError explains a 502, 503 or 504 response from a proxy. broken lists the backends that failed.
-func (e *evaluator) diagnoseGatewayError(broken []backend) finding {
+// diagnoseBadGatewayStatus explains a 502, 503 or 504 response from a proxy. broken lists the backends that failed.
+func (e *evaluator) diagnoseBadGatewayStatus(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
-		e.ifPolicies(", and check that NetworkPolicies let the proxy reach the backends")}}
+		e.textIfPoliciesMayBlock(", and check that NetworkPolicies let the proxy reach the backends")}}
 
 	// Only refusals count: other failures of the client's direct connections say nothing about the proxy's connections.
 	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
@@ -270,7 +270,7 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 		f.portClosed = b.sockets != nil && !b.isListening()
 	}
 
-	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.certain { // the calculation knows the cause
+	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.causeObserved { // the calculation knows the cause
 		f.reason = b.OnwardPath
 		f.cause = e.result.Cause
 		f.advice = e.result.Advice
@@ -280,9 +280,9 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	subject := "backend " + b.Addr.String()
 	subjectCount := 1
 	total := len(e.backends)
-	if e.untried > 0 && len(e.steps.Backends) == 0 {
+	if e.untriedBackends > 0 && len(e.steps.Backends) == 0 {
 		subject = b.Addr.String() // from outside the cluster, only a few backends were inspected
-	} else if e.untried > 0 {
+	} else if e.untriedBackends > 0 {
 		subject = fmt.Sprintf("%d of %d tried backends", len(sameOutcome), total)
 		subjectCount = len(sameOutcome)
 	} else if total > 1 {
@@ -328,7 +328,7 @@ func (e *evaluator) diagnoseSlowBackend() finding {
 		cause: fmt.Sprintf("%s waits for its backend, %s, which is slow or drops the packets; after its timeout, the "+
 			"client gets error 504", e.result.ProxyName(), b),
 		advice: []string{"read the log of " + b + "; if the program needs so long, raise " + timeout +
-			e.ifPolicies("; NetworkPolicies must let the proxy reach the backend")},
+			e.textIfPoliciesMayBlock("; NetworkPolicies must let the proxy reach the backend")},
 	}
 }
 
@@ -367,7 +367,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 		return finding{
 			reason: fmt.Sprintf("a program listens at port %d %s, so a filter on the way rejects the connection",
 				port, where),
-			advice: []string{"check " + e.ifPolicies("the NetworkPolicies of the client and the backend, and ") +
+			advice: []string{"check " + e.textIfPoliciesMayBlock("the NetworkPolicies of the client and the backend, and ") +
 				"the firewalls of the nodes and in the pod"},
 		}
 	// The right port, but the wrong address.
@@ -377,23 +377,23 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 			everywhere = "[::]"
 		}
 		return finding{
-			certain:       true,
+			causeObserved: true,
 			wrongBindAddr: true,
 			reason:        fmt.Sprintf("the program %s listens only at %s", where, joinTruncated(samePort)),
 			advice:        []string{fmt.Sprintf("let the program listen at %s:%d", everywhere, port)},
 		}
 	case len(otherPorts) > 0:
 		return finding{
-			certain: true,
-			reason:  fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, joinWithAnd(otherPorts)),
-			advice:  []string{e.portAdvice(b, "port "+strings.Join(otherPorts, " or "))},
+			causeObserved: true,
+			reason:        fmt.Sprintf("nothing listens at port %d %s, only at %s", port, where, joinWithAnd(otherPorts)),
+			advice:        []string{e.portAdvice(b, "port "+strings.Join(otherPorts, " or "))},
 		}
 	}
 
 	f := finding{
-		certain: true,
-		reason:  fmt.Sprintf("nothing listens at port %d/%s %s", port, e.steps.Protocol, where),
-		advice:  []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"},
+		causeObserved: true,
+		reason:        fmt.Sprintf("nothing listens at port %d/%s %s", port, e.steps.Protocol, where),
+		advice:        []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"},
 	}
 	if slices.ContainsFunc(e.backends, func(o backend) bool { return o.Outcome.isSuccess() }) {
 		f.advice = append([]string{e.portAdvice(b, "the port of the program")}, f.advice...)
@@ -446,7 +446,7 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 		return finding{
 			reason: "the machine is down, or a filter on the way drops the packets",
 			advice: []string{"check the address and the firewalls on the way" +
-				e.ifPolicies(", and the egress NetworkPolicies of the client")},
+				e.textIfPoliciesMayBlock(", and the egress NetworkPolicies of the client")},
 		}
 	// The pod network is not the suspect if the failing node is otherwise reachable, or if the client is on that node or
 	// on none.

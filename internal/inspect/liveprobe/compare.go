@@ -28,8 +28,8 @@ type evaluator struct {
 	observed Observations
 	backends []backend
 	// number of backends that were not probed directly
-	untried           int
-	alternateNodePort Observation // connection to Target.AlternateNodePort; empty if not attempted
+	untriedBackends      int
+	alternateNodePortTry Observation // connection to Target.AlternateNodePort; empty if not attempted
 }
 
 // finding is the probe's conclusion about a connection. Its verdict is empty if the observations are inconclusive.
@@ -39,7 +39,7 @@ type finding struct {
 	cause         string // defaults to reason
 	fault         explain.Fault
 	advice        []string
-	certain       bool // the cause was observed, not guessed
+	causeObserved bool // the cause was observed, not guessed
 	portClosed    bool // the sockets show that nothing listens at the address and port of the backend
 	wrongBindAddr bool // the application listens on the right port but the wrong address
 }
@@ -56,8 +56,8 @@ func (e *evaluator) targetAddr() netip.AddrPort {
 	return netip.AddrPortFrom(e.observed.Addr, e.steps.Port)
 }
 
-// resolvedElsewhere reports whether the name resolved to an address that the calculation did not expect.
-func (e *evaluator) resolvedElsewhere() bool {
+// resolvedToUnexpectedAddr reports whether the name resolved to an address that the calculation did not expect.
+func (e *evaluator) resolvedToUnexpectedAddr() bool {
 	a := e.observed.Addr
 	if !a.IsValid() || a == e.steps.Addr {
 		return false
@@ -68,11 +68,11 @@ func (e *evaluator) resolvedElsewhere() bool {
 	return !slices.ContainsFunc(e.result.Backends, func(c explain.Backend) bool { return c.Addr.Addr() == a })
 }
 
-// resolvedWrongly reports whether the name should have resolved to a Service or a pod, but resolved to something else.
+// clusterNameResolvedWrongly reports whether the name should have resolved to a Service or a pod, but resolved to something else.
 // External names do not count, because they often resolve differently for each client.
-func (e *evaluator) resolvedWrongly() bool {
+func (e *evaluator) clusterNameResolvedWrongly() bool {
 	isPod := func(c explain.Backend) bool { return c.Pod != "" }
-	return e.resolvedElsewhere() && (e.result.Kind != "" || slices.ContainsFunc(e.result.Backends, isPod))
+	return e.resolvedToUnexpectedAddr() && (e.result.Kind != "" || slices.ContainsFunc(e.result.Backends, isPod))
 }
 
 // firstFailedTry returns the first failed connection to the target address, and the number of failed connections.
@@ -86,9 +86,9 @@ func (e *evaluator) firstFailedTry() (first Observation, failed int) {
 	return first, failed
 }
 
-// isGatewayError reports whether the HTTP status means that a proxy got no response from its backend. Applications send
+// isBadGatewayStatus reports whether the HTTP status means that a proxy got no response from its backend. Applications send
 // 503 too, so it counts only behind a known proxy or sidecar.
-func (e *evaluator) isGatewayError() bool {
+func (e *evaluator) isBadGatewayStatus() bool {
 	status := e.observed.Status
 	return status == 502 || status == 504 || (status == 503 && (e.result.HTTP != nil || e.observed.Sidecar != ""))
 }
@@ -98,13 +98,13 @@ func (e *evaluator) isGatewayError() bool {
 func (e *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 	first, _ := e.firstFailedTry()
 	addrRefused := first.Outcome == Refused && e.result.HTTP == nil
-	unexplainedFailure := e.result.Verdict == explain.Delivered && (addrRefused || e.isGatewayError())
+	unexplainedFailure := e.result.Verdict == explain.Delivered && (addrRefused || e.isBadGatewayStatus())
 
 	inspected := 0
 	for i := range e.backends {
 		b := &e.backends[i]
 		refused := (b.Outcome == Refused && !e.isKnownDropped(b)) || (b.Outcome == "" && unexplainedFailure)
-		if !refused || b.Pod == "" || inspected == maxInspectedPods || e.resolvedElsewhere() {
+		if !refused || b.Pod == "" || inspected == maxInspectedPods || e.resolvedToUnexpectedAddr() {
 			continue
 		}
 
@@ -126,7 +126,7 @@ func (e *evaluator) isKnownDropped(b *backend) bool { return b.Verdict == explai
 func (e *evaluator) updateResult() {
 	r := e.result
 	f := e.overallFinding()
-	r.Probe = &explain.Probe{From: e.observed.From, Steps: e.buildProbeSteps(), UntriedBackends: e.untried}
+	r.Probe = &explain.Probe{From: e.observed.From, Steps: e.buildProbeSteps(), UntriedBackends: e.untriedBackends}
 
 	statusDoubt, advice := e.interpretHTTPStatus()
 	if statusDoubt != "" && r.Doubt == "" && r.Verdict == explain.Delivered && f.fault == "" {
@@ -142,7 +142,7 @@ func (e *evaluator) updateResult() {
 	// The probe is inconclusive.
 	case f.verdict == "":
 		return
-	case f.verdict == calculated && calculated != explain.Delivered && !e.resolvedWrongly() && !e.disprovesDNSOutage():
+	case f.verdict == calculated && calculated != explain.Delivered && !e.clusterNameResolvedWrongly() && !e.disprovesDNSOutage():
 		return // the calculation knows more about the cause
 	case f.verdict != calculated && r.DependsOnEntryNode(): // both may be right
 		r.Notes = append(r.Notes, fmt.Sprintf("the router may have chosen another node than %s, at which the "+
@@ -168,12 +168,12 @@ func (e *evaluator) updateResult() {
 		// Both say delivered. Keep an earlier doubt unless the probe reached every backend and saw no HTTP error.
 		unproven := func(b backend) bool { return !b.Outcome.isSuccess() }
 		r.Reason = f.reason
-		if e.observed.Status >= 400 || e.untried > 0 || slices.ContainsFunc(e.backends, unproven) {
+		if e.observed.Status >= 400 || e.untriedBackends > 0 || slices.ContainsFunc(e.backends, unproven) {
 			r.Doubt = doubt
 		} else if doubt != "" {
 			r.Advice = nil
 		}
-	case doubt != "" && !f.certain && !slices.Equal(r.Advice, f.advice): // the doubt may be the cause
+	case doubt != "" && !f.causeObserved && !slices.Equal(r.Advice, f.advice): // the doubt may be the cause
 		r.Reason = f.reason + "; " + doubt
 		r.Advice = slices.Concat(r.Advice, f.advice)
 		r.Fix = cmp.Or(r.Fix, diagnosis.Fix)
@@ -181,7 +181,7 @@ func (e *evaluator) updateResult() {
 		r.Reason = f.reason + ", although the calculation says " + string(calculated)
 		r.Advice = f.advice
 	case calculated == explain.Delivered || calculated == explain.NoSuchName || f.verdict == explain.NoSuchName ||
-		f.certain || e.resolvedWrongly():
+		f.causeObserved || e.clusterNameResolvedWrongly():
 		// The probe found a failure that the calculation did not foresee, or it knows the cause better.
 		r.Reason = f.reason
 		r.Advice = f.advice
@@ -217,7 +217,7 @@ func (e *evaluator) overallFinding() finding {
 		return e.diagnoseDNSFailure(f)
 	case e.steps.Port == 0:
 		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.Addrs)}
-	case e.resolvedWrongly() && f.verdict != "":
+	case e.clusterNameResolvedWrongly() && f.verdict != "":
 		f.reason = fmt.Sprintf("%s resolves to %s, not to the calculated address; %s", e.steps.Name,
 			e.observed.Addr, f.reason)
 		if e.result.HTTP == nil || f.verdict == explain.Delivered {
@@ -245,22 +245,22 @@ func (e *evaluator) connectionFinding() finding {
 		return mismatch
 	case failed > 0 && e.result.HTTP != nil:
 		return e.diagnoseAddressFailure(first, failed)
-	case e.isGatewayError():
-		return e.diagnoseGatewayError(broken)
+	case e.isBadGatewayStatus():
+		return e.diagnoseBadGatewayStatus(broken)
 	case e.result.HTTP != nil: // the proxy has its own path to the backends, so only its response counts
-		return e.successFinding(someWork)
+		return e.findingWithoutConnectFailure(someWork)
 	case len(broken) > 0 && !onlyDirectFails:
 		return e.diagnoseBackendFailure(broken)
 	case failed > 0:
 		return e.diagnoseAddressFailure(first, failed)
 	}
-	return e.successFinding(someWork || (len(e.observed.Tries) == 0 && slices.ContainsFunc(e.observed.Backends, works)))
+	return e.findingWithoutConnectFailure(someWork || (len(e.observed.Tries) == 0 && slices.ContainsFunc(e.observed.Backends, works)))
 }
 
 // brokenBackends returns the backends that failed or that are not listening on the port. tried is the number of
 // backends that were probed directly.
 func (e *evaluator) brokenBackends() (broken []backend, tried int) {
-	if e.resolvedElsewhere() {
+	if e.resolvedToUnexpectedAddr() {
 		return nil, 0
 	}
 
@@ -278,14 +278,14 @@ func (e *evaluator) brokenBackends() (broken []backend, tried int) {
 	return broken, tried
 }
 
-// lacksCertificate reports whether the request got no response from a listener that requires a client certificate.
-func (e *evaluator) lacksCertificate() bool {
+// lacksClientCertificate reports whether the request got no response from a listener that requires a client certificate.
+func (e *evaluator) lacksClientCertificate() bool {
 	return e.result.Gateway != nil && e.result.Gateway.ClientCertificate && e.observed.HTTP.Outcome == NoAnswer
 }
 
-// successFinding returns the finding for a probe in which no connection failed. The HTTP response may still turn it
+// findingWithoutConnectFailure returns the finding for a probe in which no connection failed. The HTTP response may still turn it
 // into a failure. connected says whether any connection is known to have succeeded.
-func (e *evaluator) successFinding(connected bool) finding {
+func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
 	status := e.observed.Status
 	f := finding{verdict: explain.Delivered}
 	switch {
@@ -298,17 +298,17 @@ func (e *evaluator) successFinding(connected bool) finding {
 	case status == 403 && e.result.Target.Forbidden.Text != "":
 		d := e.result.Target.Forbidden
 		return finding{
-			verdict: explain.Refused,
-			reason:  explain.ForbiddenReason(d),
-			cause:   d.Text,
-			advice:  []string{d.Fix},
-			certain: true,
+			verdict:       explain.Refused,
+			reason:        explain.ForbiddenReason(d),
+			cause:         d.Text,
+			advice:        []string{d.Fix},
+			causeObserved: true,
 		}
 	case status != 0:
 		f.reason = fmt.Sprintf("the probe got HTTP status %d from %s", status, e.targetAddr())
 	// Inconclusive: nothing answered, a sidecar may have accepted the connection, or the request was not possible.
 	case !connected, e.observed.Sidecar != "", e.result.HTTP != nil && e.observed.HTTP.Outcome == Unknown,
-		e.lacksCertificate():
+		e.lacksClientCertificate():
 		return finding{}
 	case e.result.HTTP != nil && e.observed.HTTP == Observation{Outcome: NoAnswer} && len(e.backends) > 0:
 		return e.diagnoseSlowBackend()
@@ -338,9 +338,9 @@ func (e *evaluator) successFinding(connected bool) finding {
 		}
 	}
 
-	if reached > 0 && len(e.observed.Tries) > 0 && !e.resolvedElsewhere() {
+	if reached > 0 && len(e.observed.Tries) > 0 && !e.resolvedToUnexpectedAddr() {
 		f.reason += fmt.Sprintf("; %d of %s also answered directly", reached,
-			plural.Count(len(e.backends)+e.untried, "backend"))
+			plural.Count(len(e.backends)+e.untriedBackends, "backend"))
 	}
 	return f
 }
@@ -366,7 +366,7 @@ func (e *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 		o.Detail = strings.TrimSpace(joinTruncated(observed.Addrs) + " " + o.Detail)
 		// The lookup contradicts the calculation if it succeeds although NoSuchName was calculated, or the reverse.
 		contradicts := o.Outcome != Unknown && o.Outcome.isSuccess() == (r.Verdict == explain.NoSuchName)
-		add("name", e.steps.Name, o, contradicts || e.resolvedWrongly())
+		add("name", e.steps.Name, o, contradicts || e.clusterNameResolvedWrongly())
 	}
 
 	// Show one step for all tries at the address, unless it appears as a backend below.
@@ -401,7 +401,7 @@ func (e *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 
 	if observed.HTTP.Outcome != "" {
 		target := "GET " + explain.ShortenURL(e.steps.URL.RequestURI())
-		step := add("http", target, observed.HTTP, r.Verdict == explain.Delivered && e.isGatewayError())
+		step := add("http", target, observed.HTTP, r.Verdict == explain.Delivered && e.isBadGatewayStatus())
 		step.Status = observed.Status
 	}
 	return steps

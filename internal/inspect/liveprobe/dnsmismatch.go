@@ -12,7 +12,7 @@ import (
 // explainResolvedAddr calculates a result for the address that the name actually resolved to. It returns true if that
 // address is unexpected and belongs to a Service with backends.
 func (e *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bool) {
-	if !e.resolvedElsewhere() {
+	if !e.resolvedToUnexpectedAddr() {
 		return explain.Result{}, false
 	}
 
@@ -28,17 +28,17 @@ func (e *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bo
 	return next, e.result.HTTP == nil && (e.result.Protocol == "tcp" || next.Protocol == e.result.Protocol)
 }
 
-// continueWith replaces e.result with next. It is used when the name resolved to an unexpected Service, and next is the
+// replaceResult replaces e.result with next. It is used when the name resolved to an unexpected Service, and next is the
 // result of probing that Service by its address. The DNS and HTTP steps need the name, so they are taken from e.
-func (e *evaluator) continueWith(next explain.Result) {
+func (e *evaluator) replaceResult(next explain.Result) {
 	r := e.result
 	steps := e.buildProbeSteps()
 	// The DNS step comes first, and the HTTP step, if any, last.
 	next.Probe.Steps = slices.Insert(next.Probe.Steps, 0, steps[0])
 	if last := steps[len(steps)-1]; last.Step == "http" {
 		next.Probe.Steps = append(next.Probe.Steps, last)
-		if next.Verdict == explain.Delivered && e.isGatewayError() {
-			f := e.diagnoseGatewayError(nil)
+		if next.Verdict == explain.Delivered && e.isBadGatewayStatus() {
+			f := e.diagnoseBadGatewayStatus(nil)
 			next.Verdict = f.verdict
 			next.Reason = f.reason
 			next.Advice = f.advice

@@ -256,8 +256,8 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 	}
 }
 
-// settingsFrame is the frame type of HTTP/2 SETTINGS, which both peers send first.
-const settingsFrame = 4
+// http2SettingsFrameType is the frame type of HTTP/2 SETTINGS, which both peers send first.
+const http2SettingsFrameType = 4
 
 // speaksH2C sends the HTTP/2 preface with empty settings, and reports whether the server replies with a SETTINGS frame.
 func speaksH2C(c net.Conn) bool {
@@ -267,7 +267,7 @@ func speaksH2C(c net.Conn) bool {
 	if err == nil {
 		_, err = io.ReadFull(c, head[:])
 	}
-	return err == nil && head[0] == 0 && head[3] == settingsFrame
+	return err == nil && head[0] == 0 && head[3] == http2SettingsFrameType
 }
 
 // protocolFromHandshake infers the server's protocol from the result of a TLS handshake. It returns "" if the result is
@@ -283,7 +283,7 @@ func protocolFromHandshake(err error) explain.AppProtocol {
 		return explain.TLS
 	case notTLS && (string(header[:]) == "HTTP/" || header[0] == '<'): // Python sends HTML without a status line
 		return explain.PlainHTTP
-	case notTLS && header[0] == 0 && header[3] == settingsFrame:
+	case notTLS && header[0] == 0 && header[3] == http2SettingsFrameType:
 		return explain.H2C
 	}
 	return ""

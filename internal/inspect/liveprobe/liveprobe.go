@@ -35,11 +35,11 @@ import (
 
 // The limits of one probe. All of its connections are opened concurrently.
 const (
-	ConnectTimeout   = 4 * time.Second // long enough for the second retransmission of a SYN
-	HTTPTimeout      = 10 * time.Second
-	maxBackends      = 16
-	balancedTries    = 4 // connections to an address with several backends
-	maxInspectedPods = 2 // pods whose sockets are read
+	ConnectTimeout      = 4 * time.Second // long enough for the second retransmission of a SYN
+	HTTPTimeout         = 10 * time.Second
+	maxProbedBackends   = 16
+	triesIfLoadBalanced = 4 // connections to an address with several backends
+	maxInspectedPods    = 2 // pods whose sockets are read
 )
 
 // Prober runs probe steps from the client's location. It tells the user in advance what it will run or create.
@@ -145,15 +145,15 @@ func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer
 	observed, err := probeFirstConnection(ctx, r, p, explainer)
 	conclusive := false
 	if err == nil && observed != nil {
-		f := follower{Prober: p, explainer: explainer}
-		conclusive, err = f.probeAboveTCP(ctx, r, *observed, calculated.Fault)
+		f := requestFollower{Prober: p, explainer: explainer}
+		conclusive, err = f.probeTLSAndHTTP(ctx, r, *observed, calculated.Fault)
 		if err != nil {
 			err = RecordFailure(r, err)
 		}
 	}
 
 	if calculated.Fault != "" {
-		reconcileFault(r, calculated, conclusive)
+		mergeCalculatedFault(r, calculated, conclusive)
 	}
 	return err
 }
@@ -178,7 +178,7 @@ func probeFirstConnection(
 			return nil, RecordFailure(r, err)
 		}
 		nextEval.updateResult()
-		eval.continueWith(next)
+		eval.replaceResult(next)
 		return &eval.observed, nil
 	}
 
@@ -188,7 +188,7 @@ func probeFirstConnection(
 
 // runSteps runs the probe steps for r, and returns an evaluator with the observations.
 func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string) (*evaluator, error) {
-	steps, backends, untried, err := stepsFor(r)
+	steps, backends, untried, err := planSteps(r)
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 		observed.ServerProtocol = ""
 	}
 
-	eval := &evaluator{result: r, steps: steps, observed: observed, untried: untried}
+	eval := &evaluator{result: r, steps: steps, observed: observed, untriedBackends: untried}
 	for i, c := range backends {
 		eval.backends = append(eval.backends, backend{Backend: c})
 		if i < len(observed.Backends) {
@@ -225,7 +225,7 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 			return nil, err
 		}
 		if len(other.Tries) > 0 {
-			eval.alternateNodePort = other.Tries[0]
+			eval.alternateNodePortTry = other.Tries[0]
 		}
 	}
 
@@ -245,9 +245,9 @@ var errNothingToTry = errors.New("the destination has no name and no address to 
 
 var hostNamePattern = regexp.MustCompile(`^(\w[\w.-]*)?$`)
 
-// stepsFor plans the probe for r. It also returns the sampled backends, and how many backends will not be probed
+// planSteps plans the probe for r. It also returns the sampled backends, and how many backends will not be probed
 // directly.
-func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried int, err error) {
+func planSteps(r *explain.Result) (s Steps, backends []explain.Backend, untried int, err error) {
 	switch {
 	case r.Protocol != "tcp" && r.Protocol != "udp":
 		return s, nil, 0, fmt.Errorf("only tcp and udp can be probed, not %s", r.Protocol)
@@ -277,7 +277,7 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 		candidates = r.HTTP.Backends
 	}
 	if len(r.Backends) > 1 || r.HasMultipleEntryNodes() {
-		s.Tries = balancedTries
+		s.Tries = triesIfLoadBalanced
 	}
 
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(b explain.Backend) bool { return b.Addr.Port() == 0 })
@@ -311,23 +311,23 @@ func stepsFor(r *explain.Result) (s Steps, backends []explain.Backend, untried i
 	return s, backends, len(candidates) - len(backends), err
 }
 
-// sampleBackends returns up to maxBackends backends, spread over as many nodes as possible and starting with the
+// sampleBackends returns up to maxProbedBackends backends, spread over as many nodes as possible and starting with the
 // client's node. It may reorder backends.
 func sampleBackends(backends []explain.Backend, clientNode string) []explain.Backend {
-	if len(backends) <= maxBackends {
+	if len(backends) <= maxProbedBackends {
 		return backends
 	}
 
 	// A backend's rank is its position among those of its node. The client's node starts one ahead, at -1.
-	rank := map[netip.AddrPort]int{}
-	onNode := map[string]int{clientNode: -1}
+	roundByAddr := map[netip.AddrPort]int{}
+	nextRoundByNode := map[string]int{clientNode: -1}
 	for _, c := range backends {
-		rank[c.Addr] = onNode[c.Node]
-		onNode[c.Node]++
+		roundByAddr[c.Addr] = nextRoundByNode[c.Node]
+		nextRoundByNode[c.Node]++
 	}
 
-	slices.SortStableFunc(backends, func(a, b explain.Backend) int { return cmp.Compare(rank[a.Addr], rank[b.Addr]) })
-	return backends[:maxBackends]
+	slices.SortStableFunc(backends, func(a, b explain.Backend) int { return cmp.Compare(roundByAddr[a.Addr], roundByAddr[b.Addr]) })
+	return backends[:maxProbedBackends]
 }
 
 // ChooseAddr returns the address to connect to: the calculated one, unless the name resolved only to others. Among

@@ -19,21 +19,21 @@ import (
 
 // followRedirects follows HTTP redirects within the cluster and updates r. ended is true if the probe found a loop, or
 // reached the final response and saw every certificate along the way.
-func (f follower) followRedirects(
+func (f requestFollower) followRedirects(
 	ctx context.Context, r *explain.Result, observed Observations,
 ) (ended bool, err error) {
 	// last is the result for the most recent request.
 	last := *r
 	target := r.Target
 	p := confinedProber{
-		follower:  f,
-		firstHost: strings.ToLower(target.URL.Hostname()),
-		resolved:  map[string]Observations{target.Name: observed},
-		firstAddr: netip.AddrPortFrom(observed.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(target.Port))),
+		requestFollower: f,
+		firstHost:       strings.ToLower(target.URL.Hostname()),
+		lookupsByName:   map[string]Observations{target.Name: observed},
+		firstAddr:       netip.AddrPortFrom(observed.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(target.Port))),
 	}
 
 	// If the first request had no name, the map above has its observations under "". Reset that entry.
-	p.resolved[""] = Observations{}
+	p.lookupsByName[""] = Observations{}
 	jar, _ := cookiejar.New(nil) // never fails
 	chain := []string{cmp.Or(explain.ResolveRedirect(target.URL, target.URL.String()), target.URL).String()}
 	// visited is keyed by the URL, a space, and the cookies.
@@ -69,7 +69,7 @@ func (f follower) followRedirects(
 		if host := to.Hostname(); host == p.firstHost || (target.IsKnownHost != nil && target.IsKnownHost(host)) {
 			if calculated, explainErr := f.explainer(last.Target.RedirectDestination(to)); explainErr == nil {
 				next = calculated
-				p.current = &calculated
+				p.calculated = &calculated
 				observed, err = probeRedirectTarget(ctx, p, &next, cookies)
 			}
 		}
@@ -91,7 +91,7 @@ func (f follower) followRedirects(
 		}
 
 		if next.Fails() {
-			diagnoseLeakedPort(last, &next)
+			diagnoseRedirectToContainerPort(last, &next)
 			r.FailAfterRedirect(to, next)
 			r.Probe.CalculatedVerdict = explain.Delivered
 		} else if next.Reason != "" {
@@ -142,14 +142,14 @@ func probeRedirectTarget(
 	// The request failed, so merge in the TLS or HTTP fault that was calculated for it.
 	if r.Fails() && calculated.Fault != "" && calculated.Fault != explain.FaultRedirect {
 		const conclusive = true
-		reconcileFault(r, calculated, conclusive)
+		mergeCalculatedFault(r, calculated, conclusive)
 	}
 	return eval.observed, nil
 }
 
-// diagnoseLeakedPort corrects the diagnosis of next if the backend of r redirected the client to its own container
+// diagnoseRedirectToContainerPort corrects the diagnosis of next if the backend of r redirected the client to its own container
 // port.
-func diagnoseLeakedPort(r explain.Result, next *explain.Result) {
+func diagnoseRedirectToContainerPort(r explain.Result, next *explain.Result) {
 	from := r.Target.URL
 	to := next.Target.URL
 	backends := r.Backends

@@ -26,9 +26,9 @@ func clearCalculatedFault(r *explain.Result) {
 	}
 }
 
-// reconcileFault merges a calculated TLS or HTTP fault with the probed result r. conclusive is true if the probe would
+// mergeCalculatedFault merges a calculated TLS or HTTP fault with the probed result r. conclusive is true if the probe would
 // have seen the fault.
-func reconcileFault(r *explain.Result, calculated explain.Result, conclusive bool) {
+func mergeCalculatedFault(r *explain.Result, calculated explain.Result, conclusive bool) {
 	// An HTTP error response is how a protocol mismatch shows, so it confirms the calculation.
 	confirmsMismatch := func() bool {
 		return r.Fault == "" && calculated.Fault == explain.FaultProtocol && r.Verdict == explain.Refused &&
@@ -86,11 +86,11 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	// The proxy's protocol is unknown, but status 400 from a TLS backend shows that it is plain HTTP.
 	if hop.Protocol == "" && expects == explain.TLS && e.observed.Status == http.StatusBadRequest {
 		return finding{
-			verdict: explain.Refused,
-			fault:   explain.FaultProtocol,
-			certain: true,
-			reason:  e.result.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
-			advice:  []string{"tell the controller that the backend speaks HTTPS"},
+			verdict:       explain.Refused,
+			fault:         explain.FaultProtocol,
+			causeObserved: true,
+			reason:        e.result.ProxyName() + " sends plain HTTP, and " + place + " expects TLS",
+			advice:        []string{"tell the controller that the backend speaks HTTPS"},
 		}
 	}
 
@@ -108,12 +108,12 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	}
 
 	return finding{
-		verdict: explain.Refused,
-		fault:   explain.FaultProtocol,
-		certain: true,
-		reason:  explain.ProtocolReason(diagnosis),
-		cause:   diagnosis.Text,
-		advice:  []string{diagnosis.Fix},
+		verdict:       explain.Refused,
+		fault:         explain.FaultProtocol,
+		causeObserved: true,
+		reason:        explain.ProtocolReason(diagnosis),
+		cause:         diagnosis.Text,
+		advice:        []string{diagnosis.Fix},
 	}
 }
 
@@ -140,15 +140,15 @@ func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	return d
 }
 
-// follower continues after the first request as a real client would: it follows redirects and uses its HTTP proxy.
-type follower struct {
+// requestFollower continues after the first request as a real client would: it follows redirects and uses its HTTP proxy.
+type requestFollower struct {
 	Prober
 	explainer Explainer
 }
 
-// probeAboveTCP checks redirects, the certificate and the client's HTTP proxy. It reports whether the probe saw enough
+// probeTLSAndHTTP checks redirects, the certificate and the client's HTTP proxy. It reports whether the probe saw enough
 // to rule out the calculated fault.
-func (f follower) probeAboveTCP(
+func (f requestFollower) probeTLSAndHTTP(
 	ctx context.Context, r *explain.Result, observed Observations, fault explain.Fault,
 ) (bool, error) {
 	if r.Target.URL == nil {
@@ -198,7 +198,7 @@ func checkCertificate(r *explain.Result, c *Certificate) {
 
 // probeViaHTTPProxy repeats the request through the HTTP proxy set in the client's environment. direct holds the
 // observations without the proxy.
-func (f follower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, direct Observations) error {
+func (f requestFollower) probeViaHTTPProxy(ctx context.Context, r *explain.Result, direct Observations) error {
 	proxy := r.Target.HTTPProxy
 	diagnosis := r.Target.HTTPProxyFinding()
 	s := Steps{

@@ -50,7 +50,7 @@ func (e *evaluator) updateUnchecked(f finding) {
 
 	if observed.HTTP.Outcome == Unknown {
 		open = append(open, "the HTTP status: "+observed.HTTP.Detail)
-	} else if e.lacksCertificate() {
+	} else if e.lacksClientCertificate() {
 		open = append(open, "the HTTP status: the listener demands a client certificate, and the probe has none; "+
 			"try `curl --cert FILE --key FILE`")
 	} else if observed.Status != 0 && e.steps.UsesTLS() {
@@ -68,8 +68,8 @@ func (e *evaluator) updateUnchecked(f finding) {
 
 	if r.HTTP != nil && len(e.backends) > 1 && observed.Status != 0 && !failed {
 		open = append(open, "the way from "+r.ProxyName()+" to each backend: the request has reached only one")
-	} else if e.untried > 0 && !e.resolvedElsewhere() && (e.untried > 1 || len(e.backends) > 1) {
-		open = append(open, plural.Count(e.untried, "backend")+" to which the probe has not connected directly")
+	} else if e.untriedBackends > 0 && !e.resolvedToUnexpectedAddr() && (e.untriedBackends > 1 || len(e.backends) > 1) {
+		open = append(open, plural.Count(e.untriedBackends, "backend")+" to which the probe has not connected directly")
 	}
 
 	for _, b := range e.backends {
