@@ -14,7 +14,7 @@ import (
 // imageError means that an image could not be pulled or started, or that its command failed.
 type imageError string
 
-func (e imageError) Error() string { return string(e) + "; " + imageAdvice }
+func (e imageError) Error() string { return string(e) + "; " + probeImageAdvice }
 
 // currentImage returns the image for the next probe container.
 func (p *prober) currentImage() string { return cmp.Or(p.AgentImage, p.Image) }

@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	requestTimeout = 20 * time.Second
-	runTimeout     = 2 * time.Minute // for pulling the image and running the command
-	pollInterval   = 300 * time.Millisecond
-	maxOutputBytes = 1 << 20
-	imageAdvice    = "use --probe-image to name an image with busybox that the cluster can pull"
+	requestTimeout   = 20 * time.Second
+	runTimeout       = 2 * time.Minute // for pulling the image and running the command
+	pollInterval     = 300 * time.Millisecond
+	maxOutputBytes   = 1 << 20
+	probeImageAdvice = "use --probe-image to name an image with busybox that the cluster can pull"
 )
 
 // newContainer returns a container that runs argv and satisfies the "restricted" Pod Security level.
@@ -232,7 +232,7 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 			return "", fmt.Errorf("wait for the probe: %w", err)
 		}
 		if err == nil {
-			ended, err := checkContainer(current, container, &state)
+			ended, err := hasContainerSucceeded(current, container, &state)
 			if err != nil {
 				return "", err
 			}
@@ -254,9 +254,9 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 	return string(log), nil
 }
 
-// checkContainer reports whether a container has exited successfully, and returns an error if it never will. While the
+// hasContainerSucceeded reports whether a container has exited successfully, and returns an error if it never will. While the
 // container is starting or running, it writes a description to state.
-func checkContainer(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
+func hasContainerSucceeded(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
 	for _, c := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
 		terminated := c.State.Terminated
 		waiting := c.State.Waiting

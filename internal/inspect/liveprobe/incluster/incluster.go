@@ -51,7 +51,7 @@ func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer livepro
 		return liveprobe.RecordFailure(r, err)
 	}
 
-	p := &prober{Config: cfg, rest: config, api: api, from: r.From}
+	p := &prober{Config: cfg, restConfig: config, api: api, from: r.From}
 	if r.From.Kind == "lan" {
 		return liveprobe.Probe(ctx, r, liveprobe.LocalProber{
 			From:             "this machine",
@@ -66,9 +66,9 @@ func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer livepro
 // prober implements liveprobe.Prober with containers in the cluster.
 type prober struct {
 	Config
-	rest *rest.Config
-	api  kubernetes.Interface
-	from explain.Origin
+	restConfig *rest.Config
+	api        kubernetes.Interface
+	from       explain.Origin
 }
 
 // Run runs the steps from the client's location. If minato's image fails, it retries with busybox.
@@ -117,7 +117,7 @@ func (p *prober) runOnce(ctx context.Context, s liveprobe.Steps) (liveprobe.Obse
 
 	observed, err := parse(s, output)
 	if err != nil {
-		return observed, fmt.Errorf("%w; %s", err, imageAdvice)
+		return observed, fmt.Errorf("%w; %s", err, probeImageAdvice)
 	}
 
 	observed.From = from
@@ -173,9 +173,9 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 
 	// Every table has "local_address" in its header. If none was read, use an ephemeral container.
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
-		tables, err = p.readTables(ctx, pod, protocol, files)
+		tables, err = p.readSocketsInEphemeralContainer(ctx, pod, protocol, files)
 		for p.fallBackToBusybox(err) {
-			tables, err = p.readTables(ctx, pod, protocol, files)
+			tables, err = p.readSocketsInEphemeralContainer(ctx, pod, protocol, files)
 		}
 	}
 
@@ -185,8 +185,8 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 	return tables, err
 }
 
-// readTables reads the socket tables of a protocol from an ephemeral container in pod.
-func (p *prober) readTables(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
+// readSocketsInEphemeralContainer reads the socket tables of a protocol from an ephemeral container in pod.
+func (p *prober) readSocketsInEphemeralContainer(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
 	const purpose = "read these files, because cat could not be run there"
 	if p.AgentImage == "" {
 		argv := []string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"}
@@ -214,7 +214,7 @@ func (p *prober) execInPod(ctx context.Context, pod *corev1.Pod, argv ...string)
 
 	return podexec.Command{
 		API:       p.api,
-		REST:      p.rest,
+		REST:      p.restConfig,
 		Namespace: pod.Namespace,
 		Pod:       pod.Name,
 		Container: pod.Status.ContainerStatuses[i].Name,

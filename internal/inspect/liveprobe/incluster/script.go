@@ -13,7 +13,7 @@ import (
 )
 
 //go:embed probe.sh
-var script string
+var probeScript string
 
 // scriptCommand returns the busybox command line that runs the steps with probe.sh. All values are passed as arguments,
 // so the shell never interprets them as code.
@@ -32,7 +32,7 @@ func scriptCommand(s liveprobe.Steps, delay time.Duration) []string {
 
 	seconds := func(d time.Duration) string { return strconv.Itoa(int(d.Seconds())) }
 	// The order must match the assignments at the top of probe.sh. "minato-probe" becomes $0.
-	argv := []string{"busybox", "sh", "-c", script, "minato-probe", s.Name, addr, strconv.FormatBool(s.IPv6),
+	argv := []string{"busybox", "sh", "-c", probeScript, "minato-probe", s.Name, addr, strconv.FormatBool(s.IPv6),
 		strconv.Itoa(int(s.Port)), s.Protocol, strconv.Itoa(s.Tries), request, sni, seconds(delay),
 		seconds(liveprobe.ConnectTimeout), seconds(liveprobe.HTTPTimeout)}
 	for _, b := range s.Backends {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestTheScriptSkipsInterimAnswersAndKeepsLongCookies(t *testing.T) {
-	functions, _, _ := strings.Cut(script, "\nbusybox nc --help")
+	functions, _, _ := strings.Cut(probeScript, "\nbusybox nc --help")
 	cookie := "s=" + strings.Repeat("x", 1000)
 	sh := exec.CommandContext(t.Context(), "bash", "-c", functions+"\nanswer; echo end")
 	sh.Stdin = strings.NewReader("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" +

@@ -69,7 +69,7 @@ func TestTheHeadOfAnAnswerIsRead(t *testing.T) {
 func TestValuesAreArgumentsThatTheKubeletLeavesAlone(t *testing.T) {
 	u, _ := url.Parse("http://web/?$(HOME)';id")
 	argv := (&prober{}).newContainer(scriptCommand(liveprobe.Steps{Name: "web", URL: u}, 0)).Command
-	if argv[3] != strings.ReplaceAll(script, "$", "$$") ||
+	if argv[3] != strings.ReplaceAll(probeScript, "$", "$$") ||
 		!slices.ContainsFunc(argv[4:], func(s string) bool { return strings.HasPrefix(s, "GET /?$$(HOME)';id HTTP/1.1") }) {
 		t.Errorf("the arguments are %q", argv[4:])
 	}
