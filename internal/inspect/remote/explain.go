@@ -32,7 +32,7 @@ func (c *Cluster) Explain(q explain.Query) (explain.Result, error) {
 	}
 
 	r.Notes = append(r.Notes, c.implementationNotes(r)...)
-	c.agents.Annotate(&r)
+	c.agentNotes.Annotate(&r)
 
 	// NetworkPolicies that could not be read may block the connection, which makes a delivered verdict uncertain.
 	code := model.Unchecked
@@ -77,12 +77,12 @@ func (c *Cluster) Check(namespace string) check.Report {
 	r := check.Run(c.World, namespace)
 	calls.AddToReport(c.World, namespace, nil, &r)
 	r.DropRepeatedCalls()
-	c.reportUnread(&r, namespace)
+	c.reportUnreadResources(&r, namespace)
 	return r
 }
 
-// reportUnread adds to a report everything that could not be read while checking a namespace.
-func (c *Cluster) reportUnread(r *check.Report, namespace string) {
+// reportUnreadResources adds to a report everything that could not be read while checking a namespace.
+func (c *Cluster) reportUnreadResources(r *check.Report, namespace string) {
 	// Of the resources that are forbidden cluster-wide, mention only those that matter for this check.
 	isRelevant := func(resource string) bool {
 		if namespace == "" {
@@ -168,11 +168,11 @@ func (c *Cluster) implementationNotes(r explain.Result) (notes []string) {
 	return notes
 }
 
-// envClient is an explain.LANClient that knows only the environment variables of this process.
-type envClient struct{ explain.NopSource }
+// environmentLANClient is an explain.LANClient that knows only the environment variables of this process.
+type environmentLANClient struct{ explain.NopSource }
 
 // UsesHTTPProxy reports whether this machine's environment sends a request to a proxy.
-func (envClient) UsesHTTPProxy(to *url.URL) bool {
+func (environmentLANClient) UsesHTTPProxy(to *url.URL) bool {
 	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(to) // nil also for a value that is no URL
 	return proxy != nil
 }

@@ -15,9 +15,9 @@ import (
 
 // manifestCluster is the cluster that a set of manifests would create. Its results refer to files and lines.
 type manifestCluster struct {
-	cluster        *Cluster
-	set            *manifest.Set
-	missingReasons map[missingObjectKey]model.Finding // caches ExplainMissingKinds, which scans all objects
+	cluster         *Cluster
+	set             *manifest.Set
+	mayExistReasons map[missingObjectKey]model.Finding // caches ExplainMissingKinds, which scans all objects
 }
 
 type missingObjectKey struct {
@@ -46,7 +46,7 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 	for l, secrets := range set.MissingSecrets() {
 		c.World.Assumptions[facts.ListenerAssumptionKey(l)] = facts.Assumption{Unchecked: secrets}
 	}
-	return &manifestCluster{cluster: c, set: set, missingReasons: map[missingObjectKey]model.Finding{}}, nil
+	return &manifestCluster{cluster: c, set: set, mayExistReasons: map[missingObjectKey]model.Finding{}}, nil
 }
 
 // explain runs a query, and adds the file positions of the objects involved.
@@ -80,7 +80,7 @@ func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 			"raise the replicas, unless an autoscaler does"))
 	}
 
-	m.applyUnrenderedSources(&r)
+	m.markUncertainIfFilesIncomplete(&r)
 	r.Notes = append(r.Notes, m.set.Placeholders.Legend()...)
 	for _, p := range m.set.Problems {
 		if p.Code != "" && !p.Harmless {
@@ -94,16 +94,16 @@ func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 	return r, nil
 }
 
-// applyUnrenderedSources marks a result as uncertain if objects outside the files could remove its cause. Unless the
+// markUncertainIfFilesIncomplete marks a result as uncertain if objects outside the files could remove its cause. Unless the
 // cause is a policy, it also replaces the cause and the fix: they would blame a selector or a name that may be correct.
-func (m *manifestCluster) applyUnrenderedSources(r *explain.Result) {
+func (m *manifestCluster) markUncertainIfFilesIncomplete(r *explain.Result) {
 	defer r.Finalize()
 
 	if r.Lookup != nil && r.Service == "" {
 		r.RecordUnknown(m.set.Placeholders.ExplainName(r.Lookup.Name))
 	}
 
-	subject, reason := m.describeMissing(r.Code, r.Object)
+	subject, reason := m.describeMissingObjects(r.Code, r.Object)
 	if reason.Text == "" {
 		return
 	}
@@ -118,18 +118,18 @@ func (m *manifestCluster) applyUnrenderedSources(r *explain.Result) {
 	}
 }
 
-// describeMissing names the objects whose absence leads to a finding with this code and cause, and gives a reason why
+// describeMissingObjects names the objects whose absence leads to a finding with this code and cause, and gives a reason why
 // they may exist outside the files. The reason is zero if the finding is a real mistake.
-func (m *manifestCluster) describeMissing(
+func (m *manifestCluster) describeMissingObjects(
 	code model.Code, cause model.ObjectRef,
 ) (subject string, reason model.Finding) {
 	// ChangedBy is a bit set of the kinds of objects whose presence could remove the finding.
 	kinds := code.Doc().ChangedBy
 	key := missingObjectKey{kinds, cause}
-	reason, cached := m.missingReasons[key]
+	reason, cached := m.mayExistReasons[key]
 	if !cached {
 		reason = m.set.Unrendered.ExplainMissingKinds(kinds, cause)
-		m.missingReasons[key] = reason
+		m.mayExistReasons[key] = reason
 	}
 
 	switch {

@@ -18,9 +18,9 @@ import (
 // entries.
 func (m *manifestCluster) check() check.Report {
 	r := check.Run(m.cluster.World, "")
-	m.cluster.reportUnread(&r, "")
+	m.cluster.reportUnreadResources(&r, "")
 
-	unknownPorts := m.checkServiceSources(&r)
+	unknownPorts := m.noteUncheckableServices(&r)
 	partlyChecked := m.reviseFindings(&r, unknownPorts)
 
 	for g := range m.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
@@ -34,21 +34,21 @@ func (m *manifestCluster) check() check.Report {
 	r.PartlyChecked = len(partlyChecked)
 	r.NotRendered = m.set.UnrenderedCount()
 
-	m.addProblems(&r)
+	m.addManifestProblems(&r)
 	m.finalizeReport(&r)
 	return r
 }
 
-// checkServiceSources removes the Services that are not in the files from the count of r, and records what the files
+// noteUncheckableServices removes the Services that are not in the files from the count of r, and records what the files
 // leave open about the others. It returns the target ports that cannot be checked, keyed by "NAMESPACE/NAME FIELD".
-func (m *manifestCluster) checkServiceSources(r *check.Report) map[string]bool {
+func (m *manifestCluster) noteUncheckableServices(r *check.Report) map[string]bool {
 	unknownPorts := map[string]bool{}
 	for s := range m.cluster.World.Snapshot.Services() {
 		if !m.set.Has("Service", s.Name.Namespace, s.Name.Name) {
 			r.Services--
 			continue
 		}
-		if m.hasOnlyScaledToZero(s) {
+		if m.allBackendsScaledToZero(s) {
 			r.NotChecked = append(r.NotChecked, fmt.Sprintf("whether something starts the pods of Service %s, whose "+
 				"workload has `replicas: 0`", s.Name))
 		}
@@ -110,7 +110,7 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 
 // checkCalls checks the addresses that the workloads in the files are configured to call.
 func (m *manifestCluster) checkCalls() (r check.Report) {
-	calls.AddToReport(m.cluster.World, "", m.applyUnrenderedSources, &r)
+	calls.AddToReport(m.cluster.World, "", m.markUncertainIfFilesIncomplete, &r)
 	for _, c := range r.Calls {
 		c.Position = m.set.LocateSetting(c.Pod, c.SettingRef).String()
 	}
@@ -126,8 +126,8 @@ func setPosition(entry *check.Entry, p manifest.Position) {
 	}
 }
 
-// addProblems adds the errors and warnings of the files to a report. It omits the warnings that have no code.
-func (m *manifestCluster) addProblems(r *check.Report) {
+// addManifestProblems adds the errors and warnings of the files to a report. It omits the warnings that have no code.
+func (m *manifestCluster) addManifestProblems(r *check.Report) {
 	for _, p := range m.set.Problems {
 		entry := check.Entry{
 			Code:      cmp.Or(p.Code, model.ManifestInvalid),
@@ -196,7 +196,7 @@ func (m *manifestCluster) finalizeReport(r *check.Report) {
 	restoreAll(r.NotChecked)
 }
 
-func (m *manifestCluster) hasOnlyScaledToZero(s *model.Service) (hasBackends bool) {
+func (m *manifestCluster) allBackendsScaledToZero(s *model.Service) (hasBackends bool) {
 	for b := range s.AllBackends() {
 		hasBackends = true
 		if !m.isScaledToZero(b.Pod) {
@@ -218,7 +218,7 @@ func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 	}
 
 	// An object may be missing only from the files. Word the subject according to the kind of that object.
-	what, missingReason := m.describeMissing(entry.Code, entry.Cause)
+	what, missingReason := m.describeMissingObjects(entry.Code, entry.Cause)
 	switch kinds := entry.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:
 		what = fmt.Sprintf("%s: %s", entry.Object(), entry.Reason)

@@ -28,7 +28,7 @@ func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, er
 	if err != nil {
 		return c, err
 	}
-	c.World.Snapshot = withAnnouncedPools(c.World.Snapshot)
+	c.World.Snapshot = withoutUnannouncedPools(c.World.Snapshot)
 	return c, nil
 }
 
@@ -74,10 +74,10 @@ func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 	}
 }
 
-// withAnnouncedPools returns the snapshot without the pools that are not fully announced. The only node is a
+// withoutUnannouncedPools returns the snapshot without the pools that are not fully announced. The only node is a
 // placeholder, and a real node may well announce their addresses: it has other labels, and the cluster may have peers
 // and advertisements that are not in the files.
-func withAnnouncedPools(s *model.Snapshot) *model.Snapshot {
+func withoutUnannouncedPools(s *model.Snapshot) *model.Snapshot {
 	unannounced := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {
 		advertisers, _ := a.BGPAdvertisers()

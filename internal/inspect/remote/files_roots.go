@@ -75,7 +75,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 			r = result
 			err = setErr
 		}
-		if setErr == nil && isRelevantResult(result) {
+		if setErr == nil && involvesManifestObjects(result) {
 			results = append(results, result)
 			roots = append(roots, set.Root)
 		}
@@ -97,8 +97,8 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 	return r, unread, nil
 }
 
-// isRelevantResult reports whether the manifests that produced result r contain its client or its destination.
-func isRelevantResult(r explain.Result) bool {
+// involvesManifestObjects reports whether the manifests that produced result r contain its client or its destination.
+func involvesManifestObjects(r explain.Result) bool {
 	if r.Code.Doc().ChangedBy&model.UnreadRoutes != 0 {
 		return false
 	}

@@ -14,6 +14,6 @@ import (
 func (c *Cluster) IgnoreAnnotated(ctx context.Context, r *check.Report, namespace string) {
 	annotation := kube.NewAnnotationLookup(ctx, c.inventory.Pods.Client, namespace, model.IgnoreAnnotation)
 	r.IgnoreAnnotated(func(o model.ObjectRef) string {
-		return cmp.Or(annotation(o), c.thirdParty.Annotation(o, model.IgnoreAnnotation))
+		return cmp.Or(annotation(o), c.thirdPartyObjects.Annotation(o, model.IgnoreAnnotation))
 	})
 }

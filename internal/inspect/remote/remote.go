@@ -39,9 +39,9 @@ type Cluster struct {
 	// IsServiceProxy is true if minato, rather than kube-proxy or another proxy, implements the cluster's Services.
 	IsServiceProxy bool
 
-	inventory  *inventory.Inventory
-	agents     installed.AgentNotes
-	thirdParty thirdparty.Input
+	inventory         *inventory.Inventory
+	agentNotes        installed.AgentNotes
+	thirdPartyObjects thirdparty.Input
 }
 
 // Open reads a cluster. If the account may not read all namespaces, it reads only the target's namespace and those in
@@ -66,8 +66,8 @@ func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
 // Attach adds live state from minato's pods, if the cluster has the agents' Service. Call it before the first query.
 func (c *Cluster) Attach(ctx context.Context, pods *installed.Cluster) {
 	if source.FindAgentService(c.World.Snapshot).Name != "" {
-		c.agents = pods.Attach(ctx, &c.World)
-		c.IsServiceProxy = c.agents.IsServiceProxy
+		c.agentNotes = pods.Attach(ctx, &c.World)
+		c.IsServiceProxy = c.agentNotes.IsServiceProxy
 	}
 }
 
@@ -92,9 +92,9 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 
 	c.Namespace = namespace
 	c.World.ResolveUpstream = newUpstreamResolver(ctx)
-	c.World.LANClient = envClient{}
+	c.World.LANClient = environmentLANClient{}
 
-	if w := &c.World; isInstance(w.Snapshot) {
+	if w := &c.World; isMinatoUpCluster(w.Snapshot) {
 		c.IsServiceProxy = true
 		w.LocalDNS = true
 		w.ProxyService = model.IngressService
@@ -108,16 +108,16 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 }
 
 func (c *Cluster) setThirdParty(in thirdparty.Input) {
-	c.thirdParty = in
+	c.thirdPartyObjects = in
 	c.World.ThirdParty = thirdparty.Convert(in, thirdparty.Services{
 		Snapshot: c.World.Snapshot,
 		Labels:   c.inventory.ServiceLabels,
 	})
 }
 
-// isInstance reports whether the cluster is run by `minato up`. Its nodes answer DNS queries and proxy Ingresses
+// isMinatoUpCluster reports whether the cluster is run by `minato up`. Its nodes answer DNS queries and proxy Ingresses
 // themselves, so the Services for those have no selector.
-func isInstance(s *model.Snapshot) bool {
+func isMinatoUpCluster(s *model.Snapshot) bool {
 	dns := s.Service(model.DNSService)
 	proxySvc := s.Service(model.IngressService)
 	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (proxySvc == nil || proxySvc.Selector == "")
