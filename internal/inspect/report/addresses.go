@@ -65,8 +65,8 @@ func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 	return false
 }
 
-// maxEntryNodes limits how many advertising nodes a report lists for one address.
-const maxEntryNodes = 6
+// maxListedAdvertisers limits how many advertising nodes a report lists for one address.
+const maxListedAdvertisers = 6
 
 // bgpRouting lists the nodes that advertise an address by BGP. It returns nil if a is nil or does not use BGP.
 func bgpRouting(a *announce.Announcement) *BGPRouting {
@@ -75,7 +75,7 @@ func bgpRouting(a *announce.Announcement) *BGPRouting {
 	}
 
 	entries, skipped := a.BGPAdvertisers()
-	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-maxEntryNodes)}
+	r := &BGPRouting{BGPOnly: !a.UsesLayer2(), OmittedEntries: max(0, len(entries)-maxListedAdvertisers)}
 	for _, e := range entries[:len(entries)-r.OmittedEntries] {
 		r.Entries = append(r.Entries, EntryNode{Node: e.Node, Peers: e.Peers})
 	}

@@ -87,7 +87,7 @@ const (
 	HeartbeatStopped  = "stopped" // only the agent is gone
 )
 
-var peerStates = [...]string{
+var heartbeatStateByPeerState = [...]string{
 	model.PeerHealthy:     HeartbeatAlive,
 	model.PeerNew:         HeartbeatNew,
 	model.PeerPartitioned: HeartbeatIsolated,
@@ -100,7 +100,7 @@ func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
 	for _, p := range peers {
 		heartbeats = append(heartbeats, Heartbeat{
 			Node:         p.NodeName,
-			State:        peerStates[p.State],
+			State:        heartbeatStateByPeerState[p.State],
 			Interfaces:   p.Interfaces,
 			SupportsDSR:  p.SupportsDSR,
 			ElectionV2:   p.ElectionV2,
@@ -114,7 +114,7 @@ func HeartbeatsFromPeers(peers []model.Peer) (heartbeats []Heartbeat) {
 // knows.
 func PeersFromHeartbeats(heartbeats []Heartbeat) (peers []model.Peer) {
 	for _, h := range heartbeats {
-		if i := slices.Index(peerStates[:], h.State); i >= 0 {
+		if i := slices.Index(heartbeatStateByPeerState[:], h.State); i >= 0 {
 			peers = append(peers, model.Peer{
 				NodeName:     h.Node,
 				State:        model.PeerState(i),

@@ -26,30 +26,30 @@ type SummaryLine struct{ Label, Text string }
 
 // Remarks collects problems or warnings. Places that have the same remark are printed on one line.
 type Remarks struct {
-	texts  []string
-	places map[string][]string
+	texts        []string
+	placesByText map[string][]string
 }
 
 // Add records a remark about a place, such as a pod. The place may be empty.
 func (r *Remarks) Add(place, text string) {
-	if r.places == nil {
-		r.places = map[string][]string{}
+	if r.placesByText == nil {
+		r.placesByText = map[string][]string{}
 	}
-	places, known := r.places[text]
+	places, known := r.placesByText[text]
 	if !known {
 		r.texts = append(r.texts, text)
 	}
 	if place != "" {
 		places = append(places, place)
 	}
-	r.places[text] = places
+	r.placesByText[text] = places
 }
 
 func (r Remarks) addTo(l *layout.Lines, label string) {
 	const maxLines, maxPlaces = 20, 3
 	var lines []string
 	for _, text := range r.texts {
-		if places := r.places[text]; len(places) > 0 {
+		if places := r.placesByText[text]; len(places) > 0 {
 			text = plural.List(places, maxPlaces) + ": " + text
 		}
 		lines = append(lines, text)
