@@ -43,7 +43,7 @@ type GatewayRule struct {
 	Problem  string            `json:"problem,omitempty"`
 	Backends []WeightedBackend `json:"backends"`
 
-	target string // the column TO of the text output
+	targetText string // the column TO of the text output
 }
 
 // WeightedBackend is a backend of a rule.
@@ -85,7 +85,7 @@ func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 					// A TCP or UDP listener forwards all connections to its first route, which is the oldest.
 					if i > 0 && !l.Protocol.IsProxied() {
 						rule.Problem = "an older route has the listener"
-						rule.target = "nothing"
+						rule.targetText = "nothing"
 					}
 					listener.Rules = append(listener.Rules, rule)
 				}
@@ -105,15 +105,15 @@ func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 
 func newGatewayRule(r route.GatewayRule) GatewayRule {
 	rule := GatewayRule{
-		Host:     r.Host,
-		Match:    r.DescribeMatch(),
-		Kind:     r.Source.Kind,
-		Route:    r.Source.ObjectName.String(),
-		Rule:     r.Index,
-		Filters:  route.DescribeFilters(r.Spec),
-		Problem:  r.Spec.Problem,
-		Backends: []WeightedBackend{},
-		target:   route.DescribeTarget(r.Spec),
+		Host:       r.Host,
+		Match:      r.DescribeMatch(),
+		Kind:       r.Source.Kind,
+		Route:      r.Source.ObjectName.String(),
+		Rule:       r.Index,
+		Filters:    route.DescribeFilters(r.Spec),
+		Problem:    r.Spec.Problem,
+		Backends:   []WeightedBackend{},
+		targetText: route.DescribeTarget(r.Spec),
 	}
 	for _, b := range r.Spec.Backends {
 		rule.Backends = append(rule.Backends, WeightedBackend{
@@ -138,7 +138,7 @@ func writeGateways(rows []Gateway, w io.Writer) error {
 		for _, l := range g.Listeners {
 			for _, r := range l.Rules {
 				fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s %s\n", g.Gateway, l.Name, cmp.Or(r.Host, l.Hostname, "(any)"), r.Match,
-					r.target, r.Kind, r.Route)
+					r.targetText, r.Kind, r.Route)
 			}
 		}
 	}

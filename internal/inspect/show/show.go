@@ -64,15 +64,15 @@ func NewView(name string, w World, only model.ServiceName) (View, error) {
 		rows, err := w.Connections(only)
 		return View{rows, func(out io.Writer) error { return writeConnections(rows, out) }}, err
 	}
-	v, ok := plannedView(name, w, only)
+	v, ok := viewWithoutKernelState(name, w, only)
 	if !ok {
 		return v, ErrUnknownView
 	}
 	return v, nil
 }
 
-// plannedView builds a view that needs only plans and snapshots, not the kernel. It returns false for any other name.
-func plannedView(name string, w World, only model.ServiceName) (View, bool) {
+// viewWithoutKernelState builds a view that needs only plans and snapshots, not the kernel. It returns false for any other name.
+func viewWithoutKernelState(name string, w World, only model.ServiceName) (View, bool) {
 	showAll := only == model.ServiceName{}
 	switch name {
 	case "services":
