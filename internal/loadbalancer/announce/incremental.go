@@ -67,7 +67,6 @@ func newPlanRound(previous cluster, snapshot *model.Snapshot, changes model.Chan
 		return r
 	}
 
-	// Collect the nodes whose agent, Node object or heartbeat state may have changed.
 	names := slices.Clone(changes.Agents)
 	for _, change := range changes.NodeChanges {
 		names = append(names, change.Name)

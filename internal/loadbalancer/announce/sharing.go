@@ -84,7 +84,6 @@ func (a *Announcement) UnreachableFinding(svc *model.Service) model.Finding {
 
 	advertisers, _ := a.BGPAdvertisers()
 	for _, frontend := range frontendsAt(a.Addr, []*model.Service{svc}) {
-		// Check the node that announces the address on the LAN, and then each node that advertises it by BGP.
 		if finding := a.UnreachableOnLANFinding(svc, frontend); finding.Text != "" {
 			return finding
 		}

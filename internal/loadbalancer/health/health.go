@@ -42,7 +42,6 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 		maps.Copy(next.Checks, p.Checks)
 	}
 
-	// Without a previous snapshot, Diff reports every Service as new.
 	for _, c := range model.Diff(before, s).Services {
 		if check, ok := planService(c.New, s.Node); ok {
 			next.Checks[c.Name] = check

@@ -58,7 +58,6 @@ func findRouter(ctx context.Context, ns netns.NS, link string) (netip.Addr, erro
 // discoverRouter solicits router advertisements on an ICMPv6 socket, and returns the sender of the first one. It
 // returns os.ErrDeadlineExceeded if none arrives within routerSearchTimeout.
 func discoverRouter(raw net.PacketConn) (netip.Addr, error) {
-	// Block all ICMP types except router advertisements.
 	var filter ipv6.ICMPFilter
 	filter.SetAll(true)
 	filter.Accept(ipv6.ICMPTypeRouterAdvertisement)

@@ -120,7 +120,6 @@ func (t *table) syncPorts(want hopsByPort) error {
 	}
 	t.installedPorts = installed
 
-	// Write all wanted ports, and remove the installed ports that are not wanted.
 	changes := maps.Clone(want)
 	for port := range installed {
 		changes[port] = want[port] // nil if the port is no longer wanted
@@ -211,7 +210,6 @@ func (t *table) writePort(b *nfnl.Batch, port netip.AddrPort, want *hopTable) {
 				continue
 			}
 
-			// An entry that changes is removed and added again in the same batch.
 			key := append(portKey(port), nfnl.NativeU32(uint32(bucket))...)
 			element := nfnl.Element{Key: key, Data: newNode.AsSlice()}
 			if oldNode.IsValid() {

@@ -161,7 +161,6 @@ func (d *detector) classifyPeers(now time.Time, knownDown map[string]bool) (map[
 		age := now.Sub(peer.heardAt)
 		switch {
 		case age <= peerTimeout:
-			// Heartbeats arrive, so the peer has the state that it reports.
 			states[name] = peer.state
 			counts.alive++
 			if age > peerTimeout/2 {

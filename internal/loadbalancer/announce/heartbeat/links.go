@@ -101,7 +101,6 @@ func (d *linkDebouncer) setLinks(links model.LANInterfaces, now time.Time) {
 // currentReport returns the link report to send. It is rebuilt only if the interfaces have changed, or an interface's
 // recoveryDelay has ended.
 func (d *linkDebouncer) currentReport(now time.Time) linkReport {
-	// Forget the interfaces whose recoveryDelay has ended.
 	numHeld := len(d.recentlyDown)
 	maps.DeleteFunc(d.recentlyDown, func(_ string, held recentlyDownLink) bool { return !now.Before(held.expiresAt) })
 	anyExpired := len(d.recentlyDown) < numHeld

@@ -215,7 +215,6 @@ func (s *Speaker) updatePlan(next *model.Snapshot) {
 		state := s.addrs[addr]
 		switch {
 		case planned == nil || planned.Node != s.cfg.Node:
-			// The address is gone, or belongs to another node.
 			delete(s.pendingAddrs, addr)
 			s.releaseAddr(addr, planned)
 		case state == nil || state.isHandingOver():

@@ -306,7 +306,6 @@ func icmpv6Checksum(packet []byte) uint16 {
 		b = b[2:]
 	}
 	if len(b) > 0 {
-		// An odd last byte is padded with a zero.
 		sum += uint32(b[0]) << 8
 	}
 

@@ -181,7 +181,6 @@ func buildRules(family nfnl.Family, linkName string) []nfnl.Rule {
 		mayReturn, lookup(returnNodeMap), ttl.SetBits(hopCountMask, hopCountForReturn), sendToNode)
 	add("segments", "back here, in doubt", resetForbidden, ttl.Compare(hopCountMask, nfnl.NotEqual, initialHopCount), drop)
 
-	// Relay UDP datagrams to the current announcer.
 	add("datagrams", "from the client", markIfFromClient)
 	add("datagrams", "to the announcer", hasHopsLeft, lookup(udpAnnouncerMap), sendToNode)
 	return rules
