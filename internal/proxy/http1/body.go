@@ -23,7 +23,7 @@ type bodyReader struct {
 	remaining      int64 // bytes left in the body or chunk; message.UnknownLength reads until EOF
 	chunked        bool
 	inChunk        bool // a chunk has started, so a CRLF precedes the next chunk size
-	extensionBytes int  // bytes of chunk extensions read, minus the bytes of content read
+	extensionBytes int  // bytes of chunk extensions not yet offset by content; see maxExtensionBytes
 	err            error
 	trailerLines   headBuffer
 	trailer        message.Header
@@ -74,10 +74,10 @@ func (b *bodyReader) Ready() bool {
 		return b.err != nil || b.r.Buffered() > 0
 	}
 
-	// Read is between two chunks. It needs the next size line, and at least one byte after that line.
+	// The reader is between two chunks. Read will not block if the next size line and one more byte are buffered.
 	buffered, _ := b.r.Peek(b.r.Buffered())
 	line, rest, lineComplete := bytes.Cut(bytes.TrimPrefix(buffered, []byte("\r\n")), []byte("\n"))
-	if lineComplete && bytes.HasPrefix(line, []byte("0")) { // perhaps the last chunk, which ends with an empty line
+	if lineComplete && bytes.HasPrefix(line, []byte("0")) { // may be the last chunk, so wait for the trailer's end
 		return bytes.HasPrefix(rest, []byte("\r\n")) || bytes.Contains(rest, []byte("\r\n\r\n"))
 	}
 	return len(rest) > 0
@@ -102,7 +102,7 @@ func (b *bodyReader) readChunkHeader() error {
 	}
 
 	raw, err := b.r.ReadSlice('\n')
-	if err != nil && err != bufio.ErrBufferFull { // a line that overflows the buffer lacks CRLF, and is rejected below
+	if err != nil && err != bufio.ErrBufferFull { // a line that is too long is rejected below
 		return eofAsUnexpected(err)
 	}
 
@@ -113,7 +113,7 @@ func (b *bodyReader) readChunkHeader() error {
 	}
 
 	size, ok := message.ParseNumber(digits, 16)
-	// A size has at most 16 hex digits. Anything beyond that counts against the limit for extensions.
+	// A chunk size has at most 16 hex digits, so count the rest of the line as chunk extensions.
 	b.extensionBytes += max(0, len(line)-16)
 	wellFormed := crlf && ok && len(digits) <= 16 && isValidFieldValue(extension)
 	tooLong := len(raw) >= maxChunkLineBytes || b.extensionBytes > maxExtensionBytes
@@ -149,9 +149,9 @@ func (b *bodyReader) readTrailer() error {
 // maxChunkOverhead is the most that chunked encoding adds to one block of data: four hex digits and two CRLFs.
 const maxChunkOverhead = 8
 
-// copyBody writes the bytes already in out, followed by the body from src. It batches the data that is ready and
-// flushes before a read would block, so a short message takes one write and no byte is delayed. out is also the copy
-// buffer and must have spare capacity.
+// copyBody writes the bytes already in out, such as a header, followed by the body from src. It collects data while src
+// has some ready, so a short message takes one write. The spare capacity of out is the copy buffer, and must not be
+// zero.
 func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked bool) (sent int64, err error) {
 	for {
 		// Flush if the next read would block, or if the buffer is nearly full.
@@ -175,7 +175,7 @@ func copyBody(w io.Writer, out []byte, src message.Stream, length int64, chunked
 		total := sent + int64(n)
 		wrongLength := length >= 0 && (total > length || (err == io.EOF && total < length))
 		if wrongLength {
-			// Drop this read and fail. With a wrong length, the receiver would look for the next message in the wrong place.
+			// Drop this read and fail. Otherwise the receiver would misjudge where the next message starts.
 			out = out[:lenBeforeRead]
 			n = 0
 			err = errMalformed
@@ -219,8 +219,8 @@ func appendChunk(out []byte, src io.Reader) ([]byte, int, error) {
 	return out, n, err
 }
 
-// appendFields appends header or trailer fields to b, skipping framing headers and invalid names. A policy can build
-// values from client input, so control characters are replaced with spaces.
+// appendFields appends header or trailer fields to b, skipping framing headers and invalid names. It replaces control
+// characters with spaces, because a route's configuration can build values from client input.
 func appendFields(b []byte, h message.Header) []byte {
 	for _, f := range h {
 		if message.IsFramingHeader(f.Name) || !isToken(f.Name) {

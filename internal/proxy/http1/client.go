@@ -36,8 +36,8 @@ type roundTrip struct {
 	conn             *backendConn // nil once the response has been read
 	upload           *upload      // nil unless the request has a Stream
 	connReusable     bool         // the connection may be kept after the response
-	sawMalformedLine bool         // the response had a malformed line
-	encodedRequest   []byte       // the encoded request, except for a streamed body
+	sawMalformedLine bool
+	encodedRequest   []byte // the encoded request, except for a streamed body
 	in               *bufio.Reader
 	head             headBuffer
 	bodyReader
@@ -68,8 +68,8 @@ func (c *Client) RoundTrip(ctx context.Context, req *message.Request, res *messa
 	return err
 }
 
-// sendRequest writes the request and waits for the first byte of the response. It dials if idleConn is nil, and also to
-// resend a replayable request if idleConn turns out to be broken.
+// sendRequest writes the request and waits for the first byte of the response. It uses idleConn, or dials if that is
+// nil. If idleConn turns out to be broken, it resends a replayable request on a new connection.
 func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleConn *backendConn) error {
 	x.conn = idleConn
 	if idleConn == nil {
@@ -108,8 +108,8 @@ func (x *roundTrip) sendRequest(ctx context.Context, req *message.Request, idleC
 
 var errUnsafeRequestLine = errors.New("the request line or the host has spaces or control characters")
 
-// appendRequest appends the encoded request to b, except for a streamed body. A policy can build any part of the
-// request from client input, so the parts are validated again.
+// appendRequest appends the encoded request to b, except for a streamed body. It validates the request again, because a
+// route's configuration can rewrite any part of it with client input.
 func appendRequest(b []byte, r *message.Request) ([]byte, error) {
 	validTarget := r.Path != "" && isVisibleText(r.Path) && isVisibleText(r.Query)
 	if !isToken(r.Method) || !validTarget || !httpguts.ValidHostHeader(r.Host) {
@@ -171,7 +171,7 @@ func (x *roundTrip) releaseConn(bodyComplete bool) {
 	}
 }
 
-// Close returns x to its pool. It closes the connection unless the response was read completely.
+// Close releases the roundTrip for reuse. It closes the connection unless the response was read completely.
 func (x *roundTrip) Close() error {
 	if x.client == nil { // already closed; pooling x twice would hand it to two requests
 		return nil

@@ -45,7 +45,7 @@ func (w *disconnectWatcher) allowRead() {
 	w.startReadIfNeeded()
 }
 
-// startReadIfNeeded starts the background read once it is both requested and allowed. The caller holds w.mu.
+// startReadIfNeeded starts the background read once both Done and allowRead have been called. The caller holds w.mu.
 func (w *disconnectWatcher) startReadIfNeeded() {
 	if !w.doneCalled || !w.readAllowed || w.readDone != nil {
 		return
@@ -56,8 +56,9 @@ func (w *disconnectWatcher) startReadIfNeeded() {
 	_ = w.conn.SetReadDeadline(time.Time{}) // the read reports any error
 	go func() {
 		err := w.conn.peekByte()
-		close(done) // before cancel: cancel may call Done, which needs the w.mu that stop holds while it waits
-		// A timeout is no disconnect: stop uses one to interrupt this read.
+		// Close done first to avoid a deadlock: stop holds w.mu until done is closed, and w.cancel may need w.mu.
+		close(done)
+		// A timeout only means that stop has interrupted the read. Any other error is a disconnect.
 		if err != nil && !wire.IsTimeout(err) {
 			w.cancel()
 		}

@@ -52,7 +52,7 @@ func (h *headBuffer) reset(limit int) {
 // readLine reads one line and returns it without the line ending. crlf is false if the line ended with a bare LF.
 func (h *headBuffer) readLine(r *bufio.Reader) (line string, crlf bool, err error) {
 	start := len(h.text)
-	// ReadSlice returns a line that is longer than its buffer in parts, each but the last with ErrBufferFull.
+	// A line that is longer than the reader's buffer arrives in parts. ErrBufferFull means that more follows.
 	for err = bufio.ErrBufferFull; err == bufio.ErrBufferFull; {
 		var part []byte
 		part, err = r.ReadSlice('\n')
@@ -84,7 +84,7 @@ func (h *headBuffer) readUnfoldedLine(r *bufio.Reader) (string, error) {
 			return line, err
 		}
 		name, _, _ := strings.Cut(line, ":")
-		if message.IsFramingHeader(name) { // parsers disagree about folded framing headers
+		if message.IsFramingHeader(name) { // another parser might not unfold it, and so get another length
 			return "", errMalformed
 		}
 
@@ -168,15 +168,16 @@ func isToken(s string) bool {
 
 // isValidFieldValue reports whether a value is free of control characters other than the tab.
 func isValidFieldValue(s string) bool {
-	// noControlBytes tests eight bytes at once. A byte's high bit turns on if subtracting a space underflows, or if the
-	// byte is DEL: the XOR makes DEL zero, and subtracting one underflows. "&^ word" ignores non-ASCII bytes.
+	// noControlBytes tests eight bytes at once, with two subtractions that set the high bit of a bad byte. The first
+	// underflows for bytes below space. The second underflows for DEL, which the XOR has turned into zero. "&^ word" then
+	// excludes non-ASCII bytes, which are allowed.
 	noControlBytes := func(eight string) bool {
 		const ones, highs = 0x0101010101010101, 0x8080808080808080
 		word := binary.LittleEndian.Uint64([]byte(eight))
 		return ((word-' '*ones)|((word^(0x7f*ones))-ones))&^word&highs == 0
 	}
 
-	// Fast path: test the last eight bytes, then the rest in steps of eight. A tab fails it, and is accepted below.
+	// Fast path: test eight bytes at a time, starting with the last eight. A value with a tab takes the slow path below.
 	if len(s) >= 8 && noControlBytes(s[len(s)-8:]) {
 		for len(s) > 8 && noControlBytes(s[:8]) {
 			s = s[8:]

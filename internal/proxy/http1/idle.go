@@ -13,7 +13,7 @@ import (
 // backendConn is a connection that carries one request at a time. It has no buffer and no goroutine while it is idle.
 type backendConn struct {
 	net.Conn
-	socket    *wire.BackendConn // the socket under TLS; the same as Conn without TLS
+	socket    *wire.BackendConn // the TCP connection below Conn, or Conn itself without TLS
 	idleSince time.Time
 }
 
@@ -26,9 +26,8 @@ type idleConnPool struct {
 	expiryScheduled bool           // closeExpired will be called
 }
 
-// get returns the most recently used connection, so that the older ones can expire. It returns nil if the pool is
-// empty. It closes and skips connections that received data while idle, because that data would be mistaken for the
-// next response.
+// get returns the most recently used connection, or nil if the pool is empty. It closes and skips connections that
+// received data while idle, because that data would be mistaken for the next response.
 func (i *idleConnPool) get(scratch []byte) *backendConn {
 	for {
 		i.mu.Lock()

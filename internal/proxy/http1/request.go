@@ -195,12 +195,13 @@ func (x *exchange) readFields() error {
 		case len(r.Header) == message.MaxHeaderFields:
 			return errHeaderTooLarge
 		case f.Is("Host"):
-			// An absolute target overrides the Host header. Filters then never see this value, so validate it here.
+			// If the request line contains a host, it overrides this header. The filters then validate only that host, so
+			// validate the header here.
 			hosts++
 			if f.Value == "" || (r.Host != "" && !message.ValidHost(f.Value)) {
 				return errBadHost
 			}
-			if r.Host == "" { // the target's host takes precedence
+			if r.Host == "" {
 				r.Host = f.Value
 			}
 			continue // Host is not stored in r.Header
@@ -234,8 +235,8 @@ func (x *exchange) readFields() error {
 // response is being sent.
 type requestBody exchange
 
-// Read sends any pending "100 Continue" on the first call. At the end of the body it lets the disconnect watcher read
-// the connection.
+// Read reads the request body. The first call sends "100 Continue" if the client expects it. Once the body has ended,
+// the connection is free for the read that detects a disconnect.
 func (b *requestBody) Read(p []byte) (int, error) {
 	x := (*exchange)(b)
 	if x.bodyState.CompareAndSwap(bodyUnread, bodyReading) {

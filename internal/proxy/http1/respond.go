@@ -41,7 +41,8 @@ func (x *exchange) sendContinue() {
 
 // Respond implements message.Responder.
 func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
-	// A client that still waits for "100 Continue" will not get it. Whether it sends its body anyway is unknown.
+	// It is too late for "100 Continue". A client that still waits for it may or may not send its body, so its connection
+	// cannot be reused.
 	x.writeMu.Lock()
 	bodyWithheld := x.expectsContinue
 	x.expectsContinue = false
@@ -59,7 +60,7 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 	bodyEndsAtClose := unknownLength && !chunked
 	x.closeAfterResponse = closeRequested || bodyEndsAtClose || bodyWithheld || !x.canReachEndOfBody()
 
-	// A small response fits into the exchange's own buffer. A larger one borrows a block.
+	// Use the exchange's own buffer for a small response, and a pooled buffer for a large one.
 	out := x.out[:0]
 	if hasBody && (unknownLength || res.Body.Length > smallBlockSize/2) {
 		block := blockPool.Get().(*[blockSize]byte)
@@ -83,7 +84,7 @@ func (x *exchange) Respond(res *message.Response) (sent int64, err error) {
 }
 
 // canReachEndOfBody reports whether the request body was read completely, or is unread and small enough to discard.
-// The remainder of a partly read body must never be parsed as a request.
+// Otherwise the connection must close, or the rest of the body would be parsed as the next request.
 func (x *exchange) canReachEndOfBody() bool {
 	length := x.request.Body.Length
 	discardable := 0 < length && length <= maxDiscardBytes

@@ -28,7 +28,7 @@ func (x *roundTrip) readResponse(req *message.Request, res *message.Response) er
 			return nil
 		case res.Status == http.StatusSwitchingProtocols:
 			return x.openTunnel(req, res)
-		case res.Status != http.StatusContinue && req.InterimWriter != nil: // the server side sends its own 100
+		case res.Status != http.StatusContinue && req.InterimWriter != nil: // 100 comes from our own server
 			res.Header.DelHopByHop()
 			req.InterimWriter.WriteInterim(res.Status, res.Header)
 		}
@@ -73,8 +73,8 @@ func (x *roundTrip) readHead(res *message.Response) (protocol string, err error)
 	}
 }
 
-// mayAffectFraming reports whether a lenient parser could read a malformed line as the end of the header, a
-// Content-Length or a Transfer-Encoding. Other malformed lines are only dropped, because embedded devices send them.
+// mayAffectFraming reports whether a lenient parser could mistake a malformed header line for the end of the header, a
+// Content-Length or a Transfer-Encoding. Other malformed lines are harmless, and embedded devices do send them.
 func mayAffectFraming(line string) bool {
 	// Reduce the name to its letters, so that a variant such as "Content_Length " is recognized.
 	name, _, _ := strings.Cut(strings.TrimLeft(line, ":"), ":")
@@ -102,7 +102,7 @@ func parseFraming(protocol string, h message.Header) (length int64, chunked, ok 
 				return 0, false, false
 			}
 			digits = f.Value
-		case f.Is("Transfer-Encoding"): // must be exactly one "chunked"; Field.Is compares without regard to case
+		case f.Is("Transfer-Encoding"): // must appear once, with the value "chunked" in any case
 			valid := protocol == http11 && message.Field{Name: f.Value}.Is("chunked")
 			if chunked || !valid || declaresFramingTrailer(h) {
 				return 0, false, false
@@ -117,7 +117,8 @@ func parseFraming(protocol string, h message.Header) (length int64, chunked, ok 
 func (x *roundTrip) openBody(req *message.Request, res *message.Response, protocol string, length int64, chunked bool) {
 	x.upload.onResponseStarted()
 
-	// The client may get this body in chunks, and net/http clients then reject a Trailer that lists a framing header.
+	// A body of unknown length may be forwarded in chunks. Go clients reject a chunked response with a header such as
+	// "Trailer: Content-Length", so remove that header.
 	if length == message.UnknownLength && declaresFramingTrailer(res.Header) {
 		res.Header.Del("Trailer")
 	}
@@ -131,7 +132,7 @@ func (x *roundTrip) openBody(req *message.Request, res *message.Response, protoc
 	res.Header.DelHopByHop()
 	res.Body = message.Body{Length: length, Stream: x}
 	if !message.HasBody(req.Method, res.Status) {
-		// A backend that declares a body for a 204 response is likely to send one, too.
+		// Do not reuse the connection if a 204 response declares a body, because the backend may really send one.
 		x.connReusable = x.connReusable && (res.Status != http.StatusNoContent || (length <= 0 && !chunked))
 		length = 0
 		chunked = false

@@ -41,8 +41,8 @@ type conn struct {
 	peekedByte        [1]byte // first byte of the next request, read ahead by peekByte
 	hasPeekedByte     bool    // peekedByte has not been consumed yet
 
-	// needsHeaderDeadline makes the next read start the header timeout. Most headers are already buffered completely,
-	// and so never need a deadline.
+	// needsHeaderDeadline makes the next socket read start ReadHeaderTimeout. The deadline is set this late because most
+	// headers are already buffered completely, and so need none.
 	needsHeaderDeadline bool
 }
 
@@ -54,7 +54,7 @@ const (
 	stateClosed // closed by Shutdown
 )
 
-// Read first returns any byte that peekByte has read ahead. It starts the header timeout if that is still due.
+// Read reads from the client, starting with the byte that peekByte has read ahead, if any.
 func (c *conn) Read(p []byte) (int, error) {
 	if c.hasPeekedByte && len(p) > 0 {
 		p[0] = c.peekedByte[0]
@@ -98,7 +98,7 @@ type exchange struct {
 	closeAfterResponse bool         // the connection ends after the response
 	responseSent       bool         // the whole response was sent
 
-	writeMu         sync.Mutex // guards expectsContinue, and writes before the final response
+	writeMu         sync.Mutex // guards expectsContinue, and serializes the writes of 1xx responses
 	expectsContinue bool       // the client waits for 100 Continue
 }
 
@@ -120,9 +120,8 @@ func (s *Server) Serve(ctx context.Context, socket net.Conn, info *message.Conn,
 	c.serve(cmp.Or(s.ReadHeaderTimeout, s.IOTimeout))
 }
 
-// serve waits up to timeout for a request, then serves it and any that follow closely. If the connection stays open,
-// serve starts itself again in a new goroutine. Serving has grown the old goroutine's stack, which an idle connection
-// should not keep.
+// serve waits up to timeout for a request, and serves requests until the connection is idle. It then continues in a new
+// goroutine, so that an idle connection does not keep the large stack that serving has grown.
 func (c *conn) serve(timeout time.Duration) {
 	keepOpen := false
 	defer func() {
@@ -130,7 +129,7 @@ func (c *conn) serve(timeout time.Duration) {
 			c.server.Log.Error("ingress: a request has caused a panic", "error", p, "stack", string(debug.Stack()))
 		}
 		if keepOpen {
-			// serveConsecutiveRequests has already waited for the first part of the idle timeout.
+			// The connection has been idle for bufferHoldTimeout already, so wait only for the rest of IdleTimeout.
 			go c.serve(c.server.IdleTimeout - c.server.bufferHoldTimeout())
 			return
 		}
@@ -155,7 +154,8 @@ func (c *conn) awaitFirstByte(timeout time.Duration) bool {
 	return c.peekByte() == nil
 }
 
-// serveConsecutiveRequests serves requests as long as they follow each other closely. It reports whether the connection stays open.
+// serveConsecutiveRequests serves requests as long as they follow each other closely. It reports whether the connection
+// stays open.
 func (c *conn) serveConsecutiveRequests() (open bool) {
 	x := exchangePool.Get().(*exchange)
 	x.conn = c
@@ -180,8 +180,8 @@ func (c *conn) serveConsecutiveRequests() (open bool) {
 	return open
 }
 
-// markActive marks the connection as active. It returns false if Shutdown is already closing the connection, so that no
-// request reaches a backend when the client cannot receive the response.
+// markActive marks the start of a request. It returns false if Shutdown is already closing the connection. The request
+// must then not be forwarded, because the client could not receive the response.
 func (c *conn) markActive() bool { return c.state.Swap(stateActive) != stateClosed }
 
 // markIdle marks the connection as idle, and reports whether it may wait for another request.

@@ -14,7 +14,7 @@ import (
 // whole body. A nil *upload represents a request that was sent in one write.
 type upload struct {
 	message.Stream
-	resumeReadTimeout func() // starts the response timeout
+	resumeReadTimeout func() // starts the timeout for the backend's response; safe to call twice
 	bodyFullyRead     atomic.Bool
 	done              chan struct{}
 	readErr           error // readErr and err are set before done is closed
@@ -38,8 +38,8 @@ func startUpload(c *backendConn, b message.Body) *upload {
 		_, u.err = copyBody(c, block[:0], u, b.Length, b.Length == message.UnknownLength)
 		u.resumeReadTimeout()
 
-		// If the body is unreadable or has the wrong length, or the backend stalls, close the socket to end the wait for a
-		// response. Any other error means that the backend has closed the connection, and its response may still be readable.
+		// Close the socket if no response can be expected: the body is unreadable or has the wrong length, or the backend
+		// stalls. After any other error the backend has closed its side, and may have sent a response first.
 		abort := u.err != nil && (u.readErr != nil || u.err == errMalformed || wire.IsTimeout(u.err))
 		close(u.done)
 		if abort {
@@ -66,8 +66,8 @@ func (u *upload) onResponseStarted() {
 	}
 }
 
-// awaitFullySent reports whether the whole request was sent. If only the last write is outstanding it waits briefly,
-// because the response can arrive before that write returns.
+// awaitFullySent reports whether the whole request was sent. The response can arrive just before the upload's last
+// write returns, so it waits briefly for that write.
 func (u *upload) awaitFullySent() bool {
 	if u == nil {
 		return true
@@ -84,8 +84,8 @@ func (u *upload) awaitFullySent() bool {
 	}
 }
 
-// preferUploadError explains an error in reading the response. It returns the upload's error if the upload has already failed,
-// and err otherwise.
+// preferUploadError returns the upload's error if the upload has failed, because that is the likely cause of err.
+// Otherwise it returns err, the error from reading the response.
 func (u *upload) preferUploadError(err error) error {
 	if u == nil || err == nil {
 		return err
