@@ -23,25 +23,25 @@ type conn struct {
 	info    *message.Conn
 	in      io.Reader
 	decoder decoder
-	framer  *h2.Framer // reading needs no lock; writing needs mu, only queues the frame in out, and never fails
+	framer  *h2.Framer // reads need no lock; writes need mu, and never fail because they only queue
 
 	mu                sync.Mutex
 	phase             phase
-	shutdownTimer     *time.Timer // ends phaseServing and phaseDraining
+	shutdownTimer     *time.Timer // fires at the idle timeout, and at the drain timeout
 	idleSince         time.Time
 	shutdownScheduled bool
 
 	streams           map[uint32]*stream // open streams by ID
 	lastStreamID      uint32             // highest stream ID that the client has opened
-	lastAcceptedID    uint32             // highest stream ID opened before phaseFinishing
+	lastAcceptedID    uint32             // highest stream ID that is served; GOAWAY reports it
 	lastResetID       uint32             // highest stream ID we reset; its frames may still be in flight
 	activeHandlers    int                // running Handlers, including those of closed streams
-	unaccountedBytes  int                // see maxUnaccountedBytes
-	handlersFullSince time.Time          // since when all Handler slots are taken; zero once a stream gets one
+	unaccountedBytes  int                // memory of streams that no memory budget covers yet
+	handlersFullSince time.Time          // when all Handler slots were first found taken; zero once a stream gets one
 	capacityFreed     sync.Cond          // signalled when activeHandlers or unaccountedBytes drops
 
 	frameTokens, resetTokens tokenBucket
-	expectedLateDataFrames   int // DATA frames that may arrive after we reset an upload without costing tokens
+	expectedLateDataFrames   int // DATA frames that are exempt from the rate limit after we reset an upload
 	receiveWindow            receiveWindow
 	sendScheduler            sendScheduler
 	out                      output
@@ -57,14 +57,14 @@ const (
 	phaseFinished        // nothing more is read
 )
 
-// A client gets roundTripTimeout to react to a frame, or busyRoundTripTimeout if response data may be queued ahead of
-// that frame in the socket.
+// A client has roundTripTimeout to answer a frame such as PING. If the frame may be stuck behind response data in the
+// socket, the client has busyRoundTripTimeout.
 const (
 	roundTripTimeout     = time.Second
 	busyRoundTripTimeout = 10 * time.Second
 )
 
-// minRequestPause is how long a client must start no request to count as quiet.
+// minRequestPause is the shortest time without a new request that counts as a pause in which to send GOAWAY.
 const minRequestPause = 100 * time.Millisecond
 
 var errConnFinished = errors.New("the connection has served its last request")
@@ -82,7 +82,6 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 	}
 
 	c.capacityFreed.L = &c.mu
-	// Set up reading and writing. The Framer writes to c.out, which queues frames for the socket.
 	c.decoder.init()
 	c.out.init(socket, &c.mu, c.sendScheduler.wakeNextSender)
 	c.in = socket
@@ -103,7 +102,7 @@ func newConn(s *Server, socket net.Conn, info *message.Conn) *conn {
 		h2.Setting{ID: h2.SettingInitialWindowSize, Val: uint32(s.Window.StreamBytes)},
 		h2.Setting{ID: h2.SettingMaxHeaderListSize, Val: message.MaxRequestHeaderBytes},
 	)
-	// SETTINGS cannot change the window of the connection (stream 0), so raise it from the protocol's default.
+	// Raise the connection's window (stream 0) with WINDOW_UPDATE, because SETTINGS affects only stream windows.
 	c.sendWindowUpdate(0, c.receiveWindow.available-initialWindow)
 	return c
 }
@@ -140,8 +139,8 @@ func isInadequateTLS(session *message.TLSSession) bool {
 	return session.Version < tls.VersionTLS12 || strings.Contains(tls.CipherSuiteName(session.CipherSuite), "_CBC_")
 }
 
-// readFrame reads and handles one frame, or one complete header block. The first frame must be SETTINGS. It blocks
-// while the connection holds too much unaccounted memory or too many unsent control frames.
+// readFrame reads and handles one frame, or one complete header block. The first frame must be SETTINGS. To slow the
+// client down, it blocks while maxUnaccountedBytes or maxPendingControlFrames is exceeded.
 func (c *conn) readFrame(first bool) error {
 	head, err := c.framer.ReadFrameHeader()
 	switch {
@@ -150,7 +149,7 @@ func (c *conn) readFrame(first bool) error {
 	case first && (head.Type != h2.FrameSettings || head.Flags.Has(h2.FlagSettingsAck)):
 		return errProtocol
 	case head.Type == h2.FrameHeaders:
-		// The rest of the header block must arrive in time. readPreface has set the same limit for the first frame.
+		// Limit the time for the rest of the header block, so that a slow client cannot hold the connection.
 		c.setReadDeadline(time.Now().Add(c.server.ReadHeaderTimeout))
 	}
 
@@ -180,7 +179,8 @@ func (c *conn) readFrame(first bool) error {
 	return c.out.throttleControlFrames()
 }
 
-// setReadDeadline sets the socket's read deadline, unless finishIfIdle has expired it to stop the read loop.
+// setReadDeadline sets the socket's read deadline. On a finished connection it does nothing, because that would undo
+// the expired deadline that stops the read loop.
 func (c *conn) setReadDeadline(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -207,7 +207,8 @@ func (c *conn) scheduleShutdown() {
 	}
 }
 
-// drainAtNextPause starts draining once no stream has been opened for minRequestPause, or when remaining runs out.
+// drainAtNextPause starts draining once no stream has been opened for minRequestPause. It waits at most for the time
+// given in remaining.
 func (c *conn) drainAtNextPause(remaining time.Duration) {
 	previousID := c.lastStreamID
 	time.AfterFunc(minRequestPause, func() {
@@ -215,11 +216,11 @@ func (c *conn) drainAtNextPause(remaining time.Duration) {
 		defer c.mu.Unlock()
 
 		if previousID == 0 && c.lastStreamID != 0 {
-			remaining = roundTripTimeout // do not interrupt the first burst on a browser's spare connection
+			remaining = roundTripTimeout // the first request has just arrived, so give the client more time
 		}
 
-		// Quiet means no new stream since the last check. An unused connection does not count as quiet, nor does one whose
-		// Handler slots are all taken.
+		// The client pauses if it has opened no stream since the last check. It is not pausing if it has not sent any request
+		// yet, or if its next request is waiting for a Handler slot.
 		quiet := c.lastStreamID == previousID && previousID != 0 && c.handlersFullSince.IsZero()
 		if quiet || remaining <= minRequestPause {
 			c.startDraining()
@@ -233,8 +234,8 @@ func (c *conn) drainAtNextPause(remaining time.Duration) {
 // streams are in flight (RFC 9113, section 6.8).
 const drainPingData = "farewell"
 
-// startDraining sends the first of two GOAWAY frames, which excludes no stream; sendFinalGoAway sends the second. Two
-// steps are needed because not every client retries a request that GOAWAY has excluded.
+// startDraining warns the client with a GOAWAY that still allows all streams; sendFinalGoAway follows a round trip
+// later. A single GOAWAY would refuse the requests in flight, and not every client retries those.
 func (c *conn) startDraining() {
 	if c.phase != phaseServing {
 		return
@@ -252,7 +253,7 @@ func (c *conn) startDraining() {
 	}
 }
 
-// sendFinalGoAway sends the final GOAWAY. New streams are then ignored, and the connection closes after the open ones.
+// sendFinalGoAway tells the client that new streams are now ignored. The connection closes when its open streams end.
 func (c *conn) sendFinalGoAway() {
 	if c.phase < phaseFinishing {
 		c.phase = phaseFinishing
@@ -269,8 +270,8 @@ func (c *conn) finishIfIdle() {
 	}
 }
 
-// onTimer handles the idle and drain timeouts. Requests do not reset the timer, so it may fire early and is then set
-// again.
+// onTimer handles the idle and drain timeouts. Requests do not reset the timer, so onTimer checks whether the
+// connection has really been idle long enough.
 func (c *conn) onTimer() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -294,12 +295,12 @@ func (c *conn) close(cause error) {
 	defer c.mu.Unlock()
 
 	c.shutdownTimer.Stop()
-	// Unless the connection has finished gracefully, abort its requests. The client then has roundTripTimeout to take the
-	// remaining frames.
+	// If the connection did not end gracefully, abort its requests. Give the client roundTripTimeout to read the frames
+	// that are still queued.
 	if c.phase != phaseFinished {
 		c.phase = phaseFinished
 		forceClose := time.AfterFunc(roundTripTimeout, func() {
-			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // or Close's TLS alert would wait for a blocked write
+			_ = c.socket.SetWriteDeadline(wire.ExpiredDeadline()) // keeps Close from waiting for a blocked write
 			c.socket.Close()
 		})
 		defer forceClose.Stop()
@@ -332,7 +333,7 @@ func (c *conn) abortStreams(cause error) {
 		code = h2.ConnectionError(h2.ErrCodeFrameSize)
 		isViolation = true
 	}
-	if isViolation && cause != io.ErrUnexpectedEOF { // a disconnect also causes ErrUnexpectedEOF
+	if isViolation && cause != io.ErrUnexpectedEOF { // may be a mere disconnect, so do not count it
 		c.server.Rejections.Inc(message.BadFrame)
 	}
 

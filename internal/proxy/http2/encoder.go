@@ -21,8 +21,8 @@ type encoder struct {
 	block      bytes.Buffer
 	fieldCount int // fields written to the current block
 
-	// previousFields holds copies of the previous block's fields. HPACK retains the strings it is given, so a message's strings
-	// must be copied. Most responses can reuse the copies made for the previous one.
+	// previousFields holds copies of the fields of the previous header. Fields must be copied, because HPACK retains its
+	// strings while a message's buffer is reused. Consecutive responses are similar, so most copies can be used again.
 	previousFields []message.Field
 	numberBuf      [20]byte
 }
@@ -55,7 +55,7 @@ func (e *encoder) encodeHeader(status int, h message.Header, length int64) []byt
 }
 
 func (e *encoder) encodeTrailer(h message.Header) []byte {
-	e.fieldCount = maxPreviousFields // makes writeField leave e.recent alone, so that the next header can reuse it
+	e.fieldCount = maxPreviousFields // pretend that e.previousFields is full, so that the trailer does not overwrite it
 	for _, f := range h {
 		if isValidResponseField(f) {
 			e.writeField(f)
@@ -64,8 +64,8 @@ func (e *encoder) encodeTrailer(h message.Header) []byte {
 	return e.finishBlock()
 }
 
-// isValidResponseField reports whether f may be sent in an HTTP/2 response. The check is needed because a policy can
-// build fields from client input.
+// isValidResponseField reports whether f may be sent in an HTTP/2 response. Fields cannot be trusted, because a route's
+// configuration can build them from client input.
 func isValidResponseField(f message.Field) bool {
 	return httpguts.ValidHeaderFieldName(f.Name) && httpguts.ValidHeaderFieldValue(f.Value) &&
 		!message.IsFramingHeader(f.Name) && !connectionHeaders.Has(f.Name)
@@ -76,9 +76,9 @@ func (e *encoder) writeNumberField(name string, n int64) {
 	e.writeField(message.Field{Name: name, Value: message.UnsafeString(digits)})
 }
 
-// writeField adds a field to the current block. It reuses the strings at the same position in e.recent if they match.
+// writeField adds a field to the current header block.
 func (e *encoder) writeField(f message.Field) {
-	// HPACK keeps the strings, so it needs a copy. Store the copy in e.recent if the field is small and there is room.
+	// HPACK retains the strings, so they must be copied. Keep the copy of a small field for the next response.
 	copied := new(message.Field)
 	if e.fieldCount < maxPreviousFields && len(f.Name)+len(f.Value) <= maxPreviousFieldSize {
 		if e.fieldCount == len(e.previousFields) {
@@ -88,7 +88,7 @@ func (e *encoder) writeField(f message.Field) {
 		e.fieldCount++
 	}
 
-	// Copy only what differs from the field that the previous block had at this position.
+	// Allocate new strings only if the previous response had a different name or value at this position.
 	if !copied.Is(f.Name) {
 		copied.Name = strings.Clone(strings.ToLower(f.Name))
 	}

@@ -20,8 +20,8 @@ func (f *receiveWindow) consume(n int64) bool {
 	return f.available >= 0
 }
 
-// takeIncrement adds the freed bytes to the window, and returns their number for a WINDOW_UPDATE frame. To avoid tiny
-// updates, it returns 0 until they reach minIncrement or the size of the remaining window.
+// takeIncrement returns the increment for the next WINDOW_UPDATE frame, and grows the window by it. To avoid tiny
+// updates, it returns 0 while fewer than minIncrement bytes are freed, unless the window is about to run out.
 func (f *receiveWindow) takeIncrement(minIncrement int64) (increment int64) {
 	if f.freedBytes >= min(minIncrement, f.available) {
 		increment = f.freedBytes
@@ -43,7 +43,8 @@ func (c *conn) sendWindowUpdate(id uint32, increment int64) {
 	}
 }
 
-// sendScheduler tracks the send windows, and makes streams take turns at the connection's window and output buffer.
+// sendScheduler tracks the send windows of a connection. When the window or the output buffer is full, it decides which
+// stream sends next.
 type sendScheduler struct {
 	connWindow          int64     // the connection's send window
 	initialStreamWindow int64     // the client's SETTINGS_INITIAL_WINDOW_SIZE
@@ -80,21 +81,21 @@ func (s *stream) canSend() bool {
 // sendWait tracks how long one part of a response has waited to be sent.
 type sendWait struct {
 	since time.Time
-	// maxSenders is the peak number of concurrent senders during the wait. It multiplies the write timeout, because a
-	// slow client may have requested many responses at once.
+	// maxSenders is the highest number of streams that were sending during the wait. The write timeout is multiplied by
+	// this number, because all these streams share the client's bandwidth.
 	maxSenders int
 }
 
-// awaitTurnToSend blocks until the stream may queue frames. The caller must call outflow.wakeNextSender afterwards.
+// awaitTurnToSend blocks until the stream may queue frames. After queueing them, the caller must call wakeNextSender.
 func (s *stream) awaitTurnToSend(needsWindow bool, wait *sendWait) error {
 	c := s.conn
 	flow := &s.conn.sendScheduler
 	s.needsWindow = needsWindow
-	if s.err != nil || (s.canSend() && flow.nextSender() == nil) { // failed, or free to send with nobody ahead
+	if s.err != nil || (s.canSend() && flow.nextSender() == nil) { // no need to wait
 		return s.err
 	}
 
-	// The client may need the frames queued so far before it opens its window.
+	// Flush before waiting, because the client may send WINDOW_UPDATE only after it has received the queued frames.
 	if err := c.out.flush(s.lastFrameEnd, writeNow); err != nil {
 		return err
 	}
@@ -104,7 +105,7 @@ func (s *stream) awaitTurnToSend(needsWindow bool, wait *sendWait) error {
 		wait.since = time.Now()
 	}
 
-	// Wait in line. The deadline grows with the number of senders, because they all share the client's bandwidth.
+	// Wait until this stream is the first in the queue that can send.
 	flow.waitingStreams = append(flow.waitingStreams, s)
 	for s.err == nil && flow.nextSender() != s {
 		wait.maxSenders = max(wait.maxSenders, flow.activeSenders)

@@ -25,48 +25,49 @@ const (
 	// maxPendingControlFrames is how many control frames may be queued before the server stops reading from the client.
 	maxPendingControlFrames = 512
 
-	// maxUnaccountedBytes limits the memory of streams that have not yet been charged to a memory budget. Each stream
-	// counts as streamOverheadBytes plus its header and buffered body.
+	// maxUnaccountedBytes limits the memory of a connection's new requests, until their Handlers charge them to the
+	// proxy's memory budget. Each request counts as streamOverheadBytes plus its header and buffered body.
 	maxUnaccountedBytes = 64 << 10
 	streamOverheadBytes = 4 << 10
 
-	// minUsefulWindow is the smallest window that counts as progress. A smaller one only forces many tiny DATA frames.
+	// minUsefulWindow is the smallest send window that earns the client rate limit tokens. Smaller windows only force the
+	// server to send many tiny DATA frames.
 	minUsefulWindow = 64
 
-	// handlerSlotTimeout is how long a new stream waits for the Handlers of closed streams to return. No frames are read
-	// meanwhile.
+	// handlerSlotTimeout is how long a new request waits if the connection already runs the maximum number of Handlers. No
+	// frames are read meanwhile.
 	handlerSlotTimeout = time.Second
 )
 
-// An allowance starts with tokenBucketSize tokens, and refills to that level over time. A frame costs one token, and so
-// does each setting in a SETTINGS frame.
+// A tokenBucket starts with tokenBucketSize tokens, and refills over time. Each control frame from the client costs one
+// token, and so does each setting in a SETTINGS frame.
 const (
 	tokenBucketSize     = 1000
 	tokenRefillInterval = 10 * time.Millisecond // per token
 )
 
-// Requests and response data earn tokens for the frame allowance, because they make normal clients send control frames.
-// Clients answer DATA with WINDOW_UPDATE for both stream and connection, some after every small read. gRPC clients also
-// send PING to measure the bandwidth.
+// A client earns extra tokens for each request and for the response data that it receives. It needs them, because
+// normal clients answer DATA with WINDOW_UPDATE frames, some after every small read. gRPC clients also send PING to
+// measure the bandwidth.
 const (
 	tokensPerRequest   = 8
 	tokensPerDataFrame = 4
 	bytesPerToken      = 256
 )
 
-// tokenBucket is a token bucket that limits control frames. Such frames are normal alongside requests, but a flood on
-// their own. The zero value is a full bucket.
+// tokenBucket limits the rate of a client's control frames or stream resets, to stop floods. The zero value is a full
+// bucket.
 type tokenBucket struct {
-	spent      int64 // negative when tokens were saved up, since a client may react to a whole window at once
+	spent      int64 // negative if the client has earned extra tokens; it may need many at once
 	refilledAt time.Time
 }
 
 func (a *tokenBucket) addTokens(n int) { a.spent -= int64(n) }
 
-// refundToken returns one spent token, but never saves up beyond a full bucket.
+// refundToken gives one spent token back. Unlike addTokens, it leaves the bucket at most full.
 func (a *tokenBucket) refundToken() { a.spent = max(a.spent-1, 0) }
 
-// spendTokens refills the bucket, takes n tokens, and returns by how many tokens it is overdrawn.
+// spendTokens refills the bucket and takes n tokens. It returns how many tokens were missing, or 0.
 func (a *tokenBucket) spendTokens(n int) (overdrawn int64) {
 	if a.spent <= 0 {
 		a.refilledAt = time.Now()

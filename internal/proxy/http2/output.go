@@ -12,7 +12,8 @@ import (
 	"minato/internal/proxy/message"
 )
 
-// A stream may add frames while fewer than maxPendingBytes are pending. bufferSize leaves room for one more block.
+// A stream may queue frames while fewer than maxPendingBytes are waiting to be written. bufferSize is larger, because
+// the stream may then add up to blockSize bytes.
 const (
 	maxPendingBytes = 15 << 10
 	bufferSize      = 80 << 10
@@ -23,17 +24,18 @@ var bufferPool = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 // writeNow is a value for the yield argument of output.flush. It writes at once, without waiting for other streams.
 const writeNow = false
 
-// output queues frames for the socket. A goroutine that needs to flush and finds no write in progress writes the frames
-// of all streams. All methods require conn.mu.
+// output queues the frames of all streams for the socket. There is no writer goroutine: the first goroutine that calls
+// flush writes everything that is queued. All methods require conn.mu.
 type output struct {
 	socket          net.Conn
 	encoder         encoder
 	onBufferEmptied func()    // called when there is room again
 	writeDone       sync.Cond // signalled after each write to the socket
 
-	pending              []byte
-	buffer               *[bufferSize]byte // backs pending; nil with only control frames, as no memory budget would cover it
-	pendingControlFrames int               // control frames in pending
+	pending []byte
+	// pooled memory for pending; taken only for responses, which have a memory budget
+	buffer               *[bufferSize]byte
+	pendingControlFrames int
 
 	totalQueued, totalWritten uint64 // total bytes over the connection's lifetime
 	asyncFlushOffset          uint64 // offset up to which flushInBackground's goroutine writes; 0 if it is not running
@@ -158,10 +160,10 @@ func (o *output) writePending(yield bool) {
 	o.writeDone.Broadcast()
 }
 
-// flushInBackground flushes from another goroutine, for callers that must not block on the client. It counts the last queued
-// frame as a control frame.
+// flushInBackground flushes from another goroutine, for callers that must not block on the client. Each call counts as
+// one control frame towards maxPendingControlFrames.
 func (o *output) flushInBackground() {
-	// Start the goroutine unless it is running. It needs conn.mu, so it sees the offset that is set below.
+	// Start the goroutine unless it is running. It first waits for conn.mu, so asyncFlushOffset is set before it runs.
 	if o.asyncFlushOffset == 0 {
 		go func() {
 			o.writeDone.L.Lock()

@@ -23,7 +23,7 @@ const (
 func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error {
 	streamErr, isStreamErr := errors.AsType[h2.StreamError](err)
 	switch {
-	case isStreamErr && head.Type == h2.FrameHeaders: // later blocks would be decoded with the wrong HPACK table
+	case isStreamErr && head.Type == h2.FrameHeaders: // the skipped header block leaves the HPACK table out of sync
 		return errProtocol
 	case isStreamErr:
 		return c.rejectStream(head.StreamID, streamErr.Code, nil)
@@ -48,7 +48,7 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 		} else if c.phase == phaseDraining && string(f.Data[:]) == drainPingData {
 			c.sendFinalGoAway()
 		}
-	case *h2.PriorityFrame: // priorities are ignored, because streams take turns
+	case *h2.PriorityFrame: // priorities are ignored; all streams get equal turns to send
 		if f.StreamDep == f.StreamID {
 			err = c.rejectStream(f.StreamID, h2.ErrCodeProtocol, errSelfDependency)
 		}
@@ -61,11 +61,11 @@ func (c *conn) handleFrame(head h2.FrameHeader, frame h2.Frame, err error) error
 	if err != nil {
 		return err
 	}
-	return c.chargeTokens(&c.frameTokens, 1) // these frames carry no request, so each costs a token
+	return c.chargeTokens(&c.frameTokens, 1) // rate-limit the control frames
 }
 
-// chargeTokens takes n tokens from bucket. A small overdraft only drains the connection, so that a client that is
-// merely unusual loses no request. A large overdraft is treated as a flood.
+// chargeTokens takes n tokens from a rate limit. If the client exceeds the limit slightly, the connection is drained,
+// so no request is lost. If it exceeds the limit by far, chargeTokens returns errFlood.
 func (c *conn) chargeTokens(bucket *tokenBucket, n int) error {
 	overdrawn := bucket.spendTokens(n)
 	switch {
@@ -117,7 +117,7 @@ func (c *conn) recordNewStream(id uint32) bool {
 	return true
 }
 
-// receiveHeaders starts a new request, or passes a block on an existing stream to receiveTrailer.
+// receiveHeaders starts a new request. On an existing stream, it treats the HEADERS frame as a trailer.
 func (c *conn) receiveHeaders(f *h2.MetaHeadersFrame) error {
 	id := f.StreamID
 	switch {
@@ -175,8 +175,8 @@ func (c *conn) receiveTrailer(f *h2.MetaHeadersFrame) error {
 	return nil
 }
 
-// receiveData adds a DATA frame to its stream's upload. If the frame is discarded instead, its size is returned to the
-// connection's window.
+// receiveData appends a DATA frame to the request body of its stream. If the frame has to be discarded, the client
+// still gets its flow control credit back.
 func (c *conn) receiveData(f *h2.DataFrame) error {
 	id := f.StreamID
 	size := int64(f.Length)
@@ -192,7 +192,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	s := c.streams[id]
 	switch {
 	case s == nil && (id <= c.lastResetID || id > c.lastAcceptedID):
-		// The client may not have seen our RST_STREAM or GOAWAY yet.
+		// Discard the frame without an error: the client may have sent it before it saw our RST_STREAM or GOAWAY.
 	case s == nil || s.upload.isComplete():
 		err = c.rejectStream(id, h2.ErrCodeStreamClosed, nil)
 	case !s.upload.receiveWindow.consume(size):
@@ -200,7 +200,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 	case !s.upload.addData(content, f.StreamEnded()):
 		err = c.rejectStream(id, h2.ErrCodeProtocol, errContentLength)
 	default:
-		// The data is buffered. Nobody will read the padding, so return its share of the window at once.
+		// The data is now buffered. Padding also uses the window but is never read, so give that part back at once.
 		padding := size - int64(len(content))
 		s.upload.returnWindow(padding)
 		if len(content) == 0 { // empty frames cost a token, to limit floods
@@ -210,7 +210,7 @@ func (c *conn) receiveData(f *h2.DataFrame) error {
 		return nil
 	}
 
-	// The frame was discarded. That costs a token, unless it may belong to an upload that we have just reset.
+	// The frame was discarded. Charge it to the rate limit, unless it may be the rest of an upload that we have reset.
 	c.returnConnWindow(size)
 	if c.expectedLateDataFrames > 0 && len(content) > 0 {
 		c.expectedLateDataFrames--
@@ -268,7 +268,7 @@ func (c *conn) receiveSettings(f *h2.SettingsFrame) error {
 func (c *conn) applySetting(setting h2.Setting) error {
 	switch setting.ID {
 	case h2.SettingHeaderTableSize:
-		c.out.encoder.hpack.SetMaxDynamicTableSize(setting.Val) // it never grows beyond headerTableSize
+		c.out.encoder.hpack.SetMaxDynamicTableSize(setting.Val) // the encoder caps the size at headerTableSize
 	case h2.SettingInitialWindowSize:
 		for _, s := range c.streams {
 			if int64(setting.Val)+s.sendWindowDelta > maxWindow {

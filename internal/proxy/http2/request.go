@@ -162,7 +162,7 @@ func readFields(r *message.Request, frame *h2.MetaHeadersFrame) error {
 	// HTTP/2 may split Cookie into several fields, but HTTP/1.1 needs a single one (RFC 9113, section 8.2.3).
 	if cookies > 1 {
 		r.Header.Set("Cookie", r.Header.JoinWith("Cookie", "; "))
-		if cap(r.Header) > 4*len(r.Header) { // free the unused capacity, which no memory budget would cover
+		if cap(r.Header) > 4*len(r.Header) { // shrink the slice, because the memory budget counts only its length
 			r.Header = slices.Clone(r.Header)
 		}
 	}

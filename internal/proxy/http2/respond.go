@@ -15,7 +15,8 @@ import (
 	"minato/internal/proxy/wire"
 )
 
-// A DATA frame with maxDataPayload bytes fills one TLS record, and blockSize bytes fill one wire.BatchConn batch.
+// These sizes avoid partly filled writes. A DATA frame with maxDataPayload bytes is exactly one TLS record. A body is
+// sent blockSize bytes at a time, which fills one batch of a wire.BatchConn.
 const (
 	maxDataPayload = maxFrameSize - frameHeaderSize
 	blockSize      = 4 * maxDataPayload
@@ -31,7 +32,7 @@ type responsePart struct {
 	content    []byte            // at most blockSize bytes
 	trailer    message.Header
 	isLast     bool
-	needsFlush bool // the next part is not ready
+	needsFlush bool // no more data is ready, so do not wait for any
 }
 
 // WriteInterim implements message.Responder.
@@ -40,8 +41,8 @@ func (s *stream) WriteInterim(status int, h message.Header) {
 	_ = s.sendPart(responsePart{head: interim, needsFlush: true}) // Respond reports any error
 }
 
-// Respond implements message.Responder. It returns only once the stream's last frame is written to the socket, even
-// after a reset, so that the request's memory budget also covers its queued frames.
+// Respond implements message.Responder. It blocks until the stream's frames are written to the socket, even after a
+// reset. The Handler thus holds its memory budget for as long as the frames use memory.
 func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 	if r.CloseConn && s.closeConnAfterResponse(r) {
 		return 0, nil // closeConnAfterResponse has queued the response itself
@@ -56,16 +57,17 @@ func (s *stream) Respond(r *message.Response) (sent int64, err error) {
 		sent, err = s.sendStream(r)
 	}
 
-	// After a redirect or an error the client may still be uploading. A reset right now could make it drop the body.
+	// After a redirect or an error, the client may still be uploading, so the stream will be reset. Delay that reset, or
+	// the client could drop the response body.
 	if s.upload != nil && sent > 0 && r.Status >= http.StatusMultipleChoices {
 		s.delayReset()
 	}
 	return sent, err
 }
 
-// closeConnAfterResponse starts a graceful shutdown of the connection. If r has no body, it also queues r and returns
-// true. Such a response, for example an overload rejection, is not covered by a memory budget and must not wait for the
-// client.
+// closeConnAfterResponse starts a graceful shutdown of the connection. If r has no body, it also queues r without
+// waiting for the client, and returns true. Waiting would hold memory outside the budget, for example for a request
+// that was rejected because of overload.
 func (s *stream) closeConnAfterResponse(r *message.Response) (queued bool) {
 	c := s.conn
 	c.mu.Lock()
@@ -112,9 +114,8 @@ func (s *stream) sendBytes(r *message.Response) (sent int64, err error) {
 	return sent, nil
 }
 
-// sendStream sends a response with a streamed body. It batches the data that is ready and flushes before a read would
-// block. A short response thus takes one write, and an empty one ends the stream with its header, as gRPC requires for
-// errors.
+// sendStream sends a response with a streamed body. It collects the data that is ready, and flushes before a read would
+// block. If the body is empty, the HEADERS frame ends the stream, as gRPC requires for errors.
 func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	block := blockPool.Get().(*[blockSize]byte)
 	defer blockPool.Put(block)
@@ -122,7 +123,7 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	src := r.Body.Stream
 	length := r.Body.Length
 	for p := (responsePart{head: r}); err == nil; p.head = nil {
-		// The first part carries the header, which must not wait for body data. Later parts may block on the read.
+		// Send the header without waiting for body data. Once it is sent, the read may block.
 		n := 0
 		if p.head == nil || src.Ready() {
 			n, err = src.Read(block[:])
@@ -153,7 +154,7 @@ func (s *stream) sendStream(r *message.Response) (sent int64, err error) {
 	return sent, err
 }
 
-// sendPart queues one part of the response, and flushes unless more data is about to follow and fits the buffer.
+// sendPart queues one part of the response. It flushes unless more data is ready and the buffer has room for it.
 func (s *stream) sendPart(p responsePart) error {
 	c := s.conn
 	c.mu.Lock()
@@ -169,13 +170,13 @@ func (s *stream) sendPart(p responsePart) error {
 	return err
 }
 
-// queuePart queues the header, the content and the trailer of p, and waits for the stream's turn before each. The
-// caller holds conn.mu, as for the rest of this file.
+// queuePart queues the header, the content and the trailer of p, waiting for flow control as needed. This function and
+// those below it require conn.mu.
 func (s *stream) queuePart(p responsePart) error {
 	var wait sendWait
 	hasTrailer := slices.ContainsFunc(p.trailer, isValidResponseField)
 	endsWithoutTrailer := p.isLast && !hasTrailer
-	// Each round queues one piece. The last piece of the response ends the stream, which sets s.responseQueued.
+	// Each iteration queues the header, some content or the trailer. Queueing END_STREAM sets s.responseQueued.
 	for p.head != nil || len(p.content) > 0 || (p.isLast && !s.responseQueued) {
 		needsWindow := p.head == nil && len(p.content) > 0
 		if err := s.awaitTurnToSend(needsWindow, &wait); err != nil {
@@ -197,7 +198,8 @@ func (s *stream) queuePart(p responsePart) error {
 	return s.err
 }
 
-// queueHead queues a response header. A final response refunds one reset token, and cancels any pending "100 Continue".
+// queueHead queues a response header. A final response also cancels any pending "100 Continue", and allows the client
+// one more stream reset under the rate limit.
 func (s *stream) queueHead(r *message.Response, end bool) {
 	if r.Status >= http.StatusOK {
 		s.conn.resetTokens.refundToken()
@@ -217,7 +219,7 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	s.sendWindowDelta -= int64(n)
 	c.sendScheduler.connWindow -= int64(n)
 	end = end && len(rest) == 0
-	// Sending data earns tokens for the client's WINDOW_UPDATE frames, unless the client forces tiny frames.
+	// The client will answer with WINDOW_UPDATE frames, so raise its rate limit. Do not reward a tiny window.
 	if n >= minUsefulWindow || len(rest) == 0 {
 		c.frameTokens.addTokens(tokensPerDataFrame + n/bytesPerToken)
 	}
@@ -230,7 +232,7 @@ func (s *stream) queueData(content []byte, end bool) (rest []byte) {
 	return rest
 }
 
-// finishQueueing records where the stream's frames end in the output, and wakes the next sender.
+// finishQueueing records that the stream has queued frames, and lets the next waiting stream send.
 func (s *stream) finishQueueing(endStream bool) {
 	s.lastFrameEnd = s.conn.out.totalQueued
 	s.responseQueued = endStream

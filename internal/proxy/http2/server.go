@@ -51,7 +51,7 @@ func (s *Server) Serve(socket net.Conn, info *message.Conn, onClosed func()) {
 	if s.conns.Closing() {
 		c.CloseWhenIdle(true)
 	}
-	// Use a new goroutine, because the TLS handshake has grown the caller's stack.
+	// Use a new goroutine with a small stack. The caller's stack has grown during the TLS handshake.
 	go func() {
 		defer onClosed()
 		defer s.conns.Remove(c)

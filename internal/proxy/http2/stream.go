@@ -22,23 +22,23 @@ type stream struct {
 
 	stateChanged     sync.Cond // wakes the goroutines that read the upload and that send the response
 	err              error     // why the stream was reset; nil until then
-	unaccountedBytes int       // share of conn.unaccountedBytes; 0 once charged to a budget
+	unaccountedBytes int       // memory that no budget covers yet; 0 after MarkCounted
 	responseQueued   bool      // the whole response is queued
 
-	sendWindowDelta int64  // send window minus outflow.initialStreamWindow
-	needsWindow     bool   // the next frame carries body data
-	hasWaitedToSend bool   // the stream has blocked in awaitTurnToSend
-	lastFrameEnd    uint64 // output offset at which the stream's last frame ends
+	sendWindowDelta int64 // WINDOW_UPDATE increments received, minus body bytes sent
+	needsWindow     bool  // the next frame carries body data
+	hasWaitedToSend bool
+	lastFrameEnd    uint64 // value of output.totalQueued after this stream's latest frame
 }
 
 var streamPool = sync.Pool{New: func() any { return new(stream) }}
 
-// acquireHandlerSlot reserves one of the connection's Handler slots, and reports whether it got one. The caller holds
-// conn.mu.
+// acquireHandlerSlot reserves one of the MaxStreams Handlers that a connection may run at once, and reports whether it
+// got one. The caller holds conn.mu.
 //
-// If all slots are taken, it waits briefly: some slots then belong to closed streams, whose Handlers will return soon.
-// Queueing the stream would hold memory that no budget covers. Refusing it at once would hurt browsers, which cancel
-// many streams when they navigate to another page.
+// All slots can be taken only if Handlers of cancelled streams are still running. They return soon, so it waits
+// briefly. Refusing at once would hurt browsers, which cancel many streams when they leave a page. A queue would hold
+// memory outside the budget.
 func (c *conn) acquireHandlerSlot() bool {
 	c.activeHandlers++
 	for c.activeHandlers > message.MaxStreams {
@@ -99,7 +99,7 @@ func (s *stream) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	// Choose the RST_STREAM code. reset sends it only if the response or the upload is unfinished.
+	// Choose the error code for RST_STREAM, which is sent only if the response or the request body is unfinished.
 	code := h2.ErrCodeInternal
 	if s.responseQueued {
 		code = h2.ErrCodeNo // the rest of the upload is not needed (RFC 9113, section 8.1)
@@ -124,8 +124,8 @@ func (s *stream) release() {
 	}
 }
 
-// isClosed reports whether the stream was reset, or has ended in both directions. The caller holds conn.mu, as for the
-// rest of this file.
+// isClosed reports whether the stream was reset, or has ended in both directions. This function and those below it
+// require conn.mu.
 func (s *stream) isClosed() bool {
 	return s.err != nil || (s.responseQueued && s.upload.isComplete())
 }

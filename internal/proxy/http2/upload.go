@@ -60,14 +60,14 @@ func (u *upload) returnWindow(n int64) {
 	c.returnConnWindow(n)
 	u.receiveWindow.freedBytes += n
 
-	// Skip the stream's WINDOW_UPDATE if its window already covers the rest of the body, with one frame to spare.
+	// The stream needs no WINDOW_UPDATE if the client can already send the rest of the body plus one more frame.
 	needsMoreWindow := u.remaining == message.UnknownLength || u.receiveWindow.available-maxFrameSize < u.remaining
 	if !u.endStreamReceived && needsMoreWindow {
 		c.sendWindowUpdate(u.stream.id, u.receiveWindow.takeIncrement(maxFrameSize/4))
 	}
 }
 
-// discardBuffered drops the unread data and returns it to the connection's window. It may be called on nil.
+// discardBuffered drops the unread data, and lets the client send that many bytes again. It may be called on nil.
 func (u *upload) discardBuffered() {
 	if u != nil {
 		u.stream.conn.returnConnWindow(int64(u.content.size))
@@ -88,8 +88,8 @@ func (u *upload) readyLocked() bool {
 	return u.readableBytes() > 0 || u.endStreamReceived || u.stream.err != nil
 }
 
-// Read waits for body data, and gives the client new window for the bytes that it returns. If the client waits for "100
-// Continue", the first call sends it.
+// Read waits for body data, and lets the client send as many new bytes as were read. The first call sends "100
+// Continue" if the client expects it.
 func (u *upload) Read(p []byte) (n int, err error) {
 	s := u.stream
 	c := u.stream.conn
@@ -156,7 +156,7 @@ type chunk struct {
 
 var chunkPool = sync.Pool{New: func() any { return new(chunk) }}
 
-// write appends p, and returns the size of the chunks that it had to add.
+// write appends p, and returns by how many bytes the queue's memory has grown.
 func (q *byteQueue) write(p []byte) (grown int) {
 	for len(p) > 0 {
 		if q.first == nil || q.last.end == len(q.last.bytes) {

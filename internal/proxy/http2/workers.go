@@ -14,7 +14,7 @@ const (
 // workerPool reuses goroutines, because growing a new goroutine's stack is a large part of a small request's cost.
 type workerPool struct {
 	mu              sync.Mutex
-	idleWorkers     []chan *stream // the last is used first, because its stack is still in the CPU cache
+	idleWorkers     []chan *stream // used last in, first out, which keeps stacks in the CPU cache
 	expiryScheduled bool           // a timer will call stopIdleWorkers
 	stopped         bool
 }
