@@ -41,8 +41,8 @@ type Responder interface {
 	SetReadDeadline(time.Time) error
 }
 
-// Pacer is implemented by a Responder that throttles reads from its client until the request has been charged to a
-// memory budget. A Handler must therefore call MarkCounted before it blocks on anything.
+// Pacer is a Responder that stops reading from its client while new requests hold too much memory. A Handler calls
+// MarkCounted once the request is charged to the proxy's memory budget, and must do so before it blocks on anything.
 type Pacer interface{ MarkCounted() }
 
 // InterimWriter forwards 1xx responses, such as 103 Early Hints, to the client.
@@ -52,12 +52,14 @@ type InterimWriter interface {
 
 // Transport sends requests to one backend and pools the connections to it.
 type Transport interface {
-	// RoundTrip sends the request and fills in the response. It appends to the response's Header, so that the caller can
-	// supply the memory. The caller must close the response's Body.
+	// RoundTrip sends the request and fills in the response, reusing the memory of the response's Header. The caller must
+	// close the response's Body.
 	//
-	// The request's Body may still be read after RoundTrip returns, until its owner refuses further reads. RoundTrip
-	// closes it only to interrupt a read. After a DialError, another Transport of the same protocol can send the whole
-	// request; RoundTrip may have replaced the request's Stream to allow that.
+	// The upload of the request's Body may continue after RoundTrip returns, until reading the Body fails. RoundTrip
+	// closes that Body only to interrupt a read.
+	//
+	// After a DialError, the same Request can be sent in full through another Transport of the same protocol. RoundTrip
+	// may replace the request's Stream to make that possible.
 	RoundTrip(context.Context, *Request, *Response) error
 	CloseIdle()
 }
@@ -110,8 +112,8 @@ type Conn struct {
 	PeerString string     // Peer as a string
 	PeerPort   uint16     // the peer's source port
 	LocalPort  uint16     // the port to which the peer has connected
-	// TrustsProxyHeader reports whether the given configuration would also trust this connection's PROXY header. It is nil
-	// unless the fields above came from a PROXY header.
+	// TrustsProxyHeader reports whether another configuration would trust this connection's PROXY protocol header too. It
+	// is nil if the client's address did not come from such a header.
 	TrustsProxyHeader func(*model.ProxyConfig) bool
 	TLS               bool
 	ServerName        string      // the SNI name, in lower case
@@ -122,7 +124,7 @@ type Conn struct {
 	Multiplexed bool // HTTP/2 or HTTP/3: several streams share the connection and its buffer
 	// HasHTTP3 says whether the same port serves HTTP/3 now; nil if it never does.
 	HasHTTP3  *atomic.Bool
-	LimitSlot *connlimit.Slot // lets the connection limit close it while idle; nil without a limit
+	LimitSlot *connlimit.Slot // entry in the connection limit; nil without a limit
 	// Postgres means that the backend must be sent a PostgreSQL SSLRequest before the TLS handshake.
 	Postgres bool
 
@@ -148,8 +150,8 @@ func (c *Conn) MarkClosed() {
 	}
 }
 
-// GatewayPort identifies a port of a Gateway. Its Target may later be reassigned to another port, but existing
-// connections stay with this one.
+// GatewayPort identifies the Gateway port that accepted a connection. The connection keeps this identity even if the
+// proxy later uses the same listening port for another Gateway port.
 type GatewayPort struct {
 	Name           model.ObjectName // the Gateway's name
 	Target, Public uint16           // where the proxy listens, and where clients connect
@@ -162,8 +164,8 @@ type Request struct {
 	Host   string // with the port, if the client has written one
 	Path   string // escaped, as in the request line
 	Query  string // with the "?" before it; empty if there is none
-	// Header never contains Host. In a client's request it has all other fields. A Transport skips the framing headers
-	// when it sends the request.
+	// Header holds all header fields except Host. A Transport ignores the framing headers in it, such as Content-Length,
+	// and writes its own.
 	Header  Header
 	Body    Body
 	Upgrade string // the protocols that the client wants to switch to
@@ -209,15 +211,14 @@ type Response struct {
 	Header    Header // without hop-by-hop headers
 	Body      Body
 	CloseConn bool // tells the client to send no more requests on this connection
-	Flush     bool // Respond must write the last body bytes itself; net/http would delay them
+	Flush     bool // makes Respond flush the body, which net/http would otherwise do later
 	// Tunnel is the backend connection after a 101 response, and Upgrade is its new protocol. Closing Body closes the
 	// tunnel.
 	Tunnel  net.Conn
 	Upgrade string
 }
 
-// HasBody reports whether a response with this status to a request with this method has a body, whatever its header
-// says.
+// HasBody reports whether a response can have a body. Responses to HEAD, and those with status 1xx, 204 or 304, cannot.
 func HasBody(method string, status int) bool {
 	return method != http.MethodHead && status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
 }
@@ -227,7 +228,7 @@ const UnknownLength = -1
 
 // Body is the content of a message. The zero value is empty.
 type Body struct {
-	Length int64  // for a response without a body, such as to HEAD, the length it would have
+	Length int64  // in bytes, or UnknownLength; in a response to HEAD, the length that GET would return
 	Bytes  []byte // the whole content, unless there is a Stream
 	Stream Stream
 }
@@ -238,13 +239,13 @@ func BytesBody(content []byte) Body { return Body{Length: int64(len(content)), B
 // Close closes the Stream, if there is one.
 func (b *Body) Close() {
 	if b.Stream != nil {
-		_ = b.Stream.Close() // the stream is no longer needed
+		_ = b.Stream.Close()
 		b.Stream = nil
 	}
 }
 
-// Stream is a body that is still arriving. If its length is known, Read returns io.EOF no earlier than with the last
-// bytes, and a different error if the body is truncated.
+// Stream is a body that is still arriving. If a body of known length ends too early, Read returns an error other than
+// io.EOF.
 type Stream interface {
 	io.ReadCloser
 	// Ready reports whether the next Read is expected to return without blocking. If not, a writer should flush first.

@@ -43,7 +43,7 @@ func RejectReasonForStatus(status int) RejectReason {
 	return OtherReason
 }
 
-// RejectionCounter counts the requests that engines refuse as malformed. Most of them never reach a Handler.
+// RejectionCounter counts the requests that the HTTP servers refuse as malformed. Most of them never reach a Handler.
 type RejectionCounter struct {
 	byReason [len(rejectReasonNames)]atomic.Uint64
 }
