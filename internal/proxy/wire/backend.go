@@ -21,18 +21,18 @@ type BackendConn struct {
 	// AckTimeout is how long the backend's host may leave TCP segments unacknowledged. It may be changed before the first
 	// Read.
 	AckTimeout time.Duration
-	// IgnoreCloseOnWrite makes Write succeed after the backend has closed the connection, so that the backend's last bytes
-	// are still read.
+	// IgnoreCloseOnWrite makes Write report success if the backend has closed the connection. The caller then goes on to
+	// read what the backend sent before it closed.
 	IgnoreCloseOnWrite bool
 
 	createdAt         time.Time
-	lastActiveAt      atomic.Int64 // end of the last write or pause, relative to epoch
+	lastActiveAt      atomic.Int64 // end of the last write or timeout pause, as time since createdAt
 	readTimeoutPauses atomic.Int32
 	nonBlockingRead   bool
-	quickAckSetFor    int64         // lastActiveAt at the last TCP_QUICKACK, so that it is set once per write
-	readDeadlineAt    time.Duration // current read deadline, relative to epoch
+	quickAckSetFor    int64         // value of lastActiveAt when TCP_QUICKACK was last set
+	readDeadlineAt    time.Duration // current read deadline, as time since createdAt
 
-	ctxToWatch      context.Context // not yet watched; see WatchContext
+	ctxToWatch      context.Context // given to WatchContext; nil once watching has started
 	stopWatchingCtx func() bool
 }
 
@@ -50,7 +50,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 		return b.read(p, readNonBlocking)
 	}
 
-	// All times below are relative to b.epoch. A deferred write is sent by this Read, and counts as activity.
+	// All times below are measured from b.createdAt. If this Read first sends a request, that restarts the read timeout.
 	now := time.Since(b.createdAt)
 	if len(b.deferredWrite) > 0 {
 		b.lastActiveAt.Store(int64(now))
@@ -70,8 +70,8 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 			}
 		}
 
-		// Setting a deadline has a cost, so keep the old one unless it is too late or about to expire. Waking early only
-		// repeats the loop.
+		// Setting a deadline is expensive, so keep the old one unless it is after wakeAt or about to expire. A deadline that
+		// is too early does no harm: the loop just reads again.
 		if b.readDeadlineAt < now+SlowPathDelay/2 || b.readDeadlineAt > wakeAt {
 			if err := b.SetReadDeadline(b.createdAt.Add(wakeAt)); err != nil {
 				return 0, err
@@ -87,7 +87,7 @@ func (b *BackendConn) Read(p []byte) (int, error) {
 			return n, err
 		}
 
-		// The deadline has fired. It is a real timeout only if no pause or write has extended the wait meanwhile.
+		// The deadline has expired. Fail only if ReadTimeout is not paused, and has also passed since the last write.
 		now = time.Since(b.createdAt)
 		if b.readTimeoutPauses.Load() > 0 {
 			timeoutAt = now + b.ReadTimeout
@@ -127,8 +127,8 @@ func (b *BackendConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteOnNextRead makes the next Read send request first. That Read knows that no response can have arrived yet, which
-// saves one system call. Only the reading goroutine may call it, and not on a connection that carries TLS.
+// WriteOnNextRead queues a request for the next Read to send. That saves one system call: Read can wait for the
+// response without first trying to receive it. Only the reading goroutine may call it, and not on a TLS connection.
 func (b *BackendConn) WriteOnNextRead(request []byte) { b.deferredWrite = request }
 
 // PauseReadTimeout suspends the read timeout until ResumeReadTimeout. A backend may send nothing while it waits for the
@@ -141,8 +141,9 @@ func (b *BackendConn) ResumeReadTimeout() {
 	b.readTimeoutPauses.Add(-1)
 }
 
-// WatchContext closes the connection if ctx ends before UnwatchContext is called. If ctx has a deadline, watching
-// starts immediately. Otherwise it starts only when a Read is still waiting SlowPathDelay after the last write.
+// WatchContext closes the connection if ctx ends before UnwatchContext is called. To save work on fast requests, it
+// starts watching only once a Read has waited SlowPathDelay since the last write. A ctx with a deadline is watched at
+// once.
 //
 // Only the reading goroutine may call WatchContext and UnwatchContext.
 func (b *BackendConn) WatchContext(ctx context.Context) {

@@ -48,7 +48,7 @@ func (c *batchedTLSConn) Write(p []byte) (int, error) {
 
 // CloseWrite half-closes both TLS and TCP. Clients that ignore TLS close_notify wait for the TCP FIN.
 func (c *batchedTLSConn) CloseWrite() error {
-	_ = CloseWrite(c.Conn) // on failure, the next call fails too
+	_ = CloseWrite(c.Conn) // if this fails, so does the CloseWrite below
 	return c.batch.CloseWrite()
 }
 
@@ -58,16 +58,16 @@ func (b *BatchConn) setCorked(corked bool) {
 	b.corked = corked
 }
 
-// EnableAsyncWrites makes later writes flush from another goroutine, together with anything written before that
-// goroutine runs. A later Write reports any error.
+// EnableAsyncWrites makes Write return at once and flush from another goroutine, so that consecutive writes share one
+// system call. A write error is then reported by a later Write.
 func (b *BatchConn) EnableAsyncWrites() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.async = true
 }
 
-// Write adds p to the current batch. It sends the batch at once if that is full, or if the connection is neither corked
-// nor asynchronous.
+// Write adds p to the current batch. The batch is held back while the connection is corked or in async mode, unless it
+// is full. Otherwise it is sent at once.
 func (b *BatchConn) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	startsBatch := b.pending == nil
@@ -83,7 +83,7 @@ func (b *BatchConn) Write(p []byte) (int, error) {
 	switch {
 	case flushNow || err != nil:
 		err = b.flush()
-	case startsBatch && async: // one goroutine per batch; later writes join the batch until it runs
+	case startsBatch && async: // later writes join this batch until the goroutine runs
 		go b.flushOrClose()
 	}
 
@@ -119,7 +119,7 @@ func (b *BatchConn) flush() error {
 
 func (b *BatchConn) flushOrClose() {
 	if b.flush() != nil {
-		b.Conn.Close() // the writer may be waiting for a reply to these bytes
+		b.Conn.Close() // otherwise the caller could wait forever for a reply to the lost bytes
 	}
 }
 

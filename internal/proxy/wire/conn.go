@@ -29,7 +29,7 @@ type Conn struct {
 
 	readState, writeState ioState
 	deferredWrite         []byte           // sent at the start of the next Read
-	tryRecvOnce           func(fd uintptr) // calls tryRecv; stored, like ioState.trySyscall, to avoid an allocation
+	tryRecvOnce           func(fd uintptr) // wraps tryRecv; created once, to avoid an allocation per read
 }
 
 // ioState is the state of one Read or Write. It lives in the Conn because a local variable would escape to the heap on
@@ -79,7 +79,7 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		return 0, nil
 	}
 
-	// Both calls run tryRecv, which leaves its result in t.n and t.errno. Control runs it just once.
+	// Both branches call tryRecv, which stores its result in t.n and t.errno. Only raw.Read waits and retries.
 	t.buf = p
 	if noWait {
 		err = c.raw.Control(c.tryRecvOnce)
@@ -87,8 +87,8 @@ func (c *Conn) read(p []byte, noWait bool) (n int, err error) {
 		err = c.raw.Read(t.trySyscall)
 	}
 
-	// tryRecv could not send all of the deferred write. Send the rest with Write, which can wait for buffer space and
-	// reports errors, and then read again.
+	// If the request from WriteOnNextRead was not sent completely, send the rest with Write, which can block. Then read
+	// again.
 	if rest := c.deferredWrite; len(rest) > 0 {
 		c.deferredWrite = nil
 		if err == nil || IsTimeout(err) {
@@ -124,8 +124,8 @@ func (c *Conn) tryRecv(fd uintptr) (done bool) {
 	return t.errno != unix.EAGAIN
 }
 
-// trySendDeferred tries to send the deferred write at the start of a Read, and reports whether part of it is unsent.
-// See BackendConn.WriteOnNextRead.
+// trySendDeferred sends as much of the request from BackendConn.WriteOnNextRead as the socket accepts without blocking.
+// It reports whether anything is left.
 func (c *Conn) trySendDeferred(fd uintptr) (incomplete bool) {
 	if n, errno := socketSyscall(unix.SYS_SENDTO, fd, c.deferredWrite, unix.MSG_NOSIGNAL); errno == 0 {
 		c.deferredWrite = c.deferredWrite[n:]
@@ -139,7 +139,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	// raw.Write runs trySend, which consumes t.buf and sets t.errno and t.waited.
+	// raw.Write calls trySend until t.buf is empty or an error occurs.
 	t.buf = p
 	t.errno = 0
 	t.hasBlocked = false
@@ -150,7 +150,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	if err == nil && t.errno != 0 {
 		err = c.opError("write", t.errno)
 	}
-	// trySend has set a deadline for its wait. Clear it, or it would fail a later Write.
+	// If the write had to wait, trySend has set a deadline. Clear it, or it would make a later Write fail.
 	if err == nil && t.hasBlocked && !c.hasWriteDeadline.Load() {
 		err = c.Conn.SetWriteDeadline(time.Time{})
 	}
@@ -164,10 +164,10 @@ func (c *Conn) trySend(fd uintptr) (done bool) {
 	for progress := false; len(t.buf) > 0; progress = true {
 		n, errno := socketSyscall(unix.SYS_SENDTO, fd, t.buf, unix.MSG_NOSIGNAL)
 		if errno == unix.EAGAIN {
-			// The socket is full. Start the timeout on the first wait, and restart it if the peer has accepted data since.
+			// The send buffer is full. Start the write timeout, or restart it if the peer has accepted more data.
 			if (progress || !t.hasBlocked) && !c.hasWriteDeadline.Load() {
 				t.hasBlocked = true
-				_ = c.Conn.SetWriteDeadline(time.Now().Add(c.writeTimeout)) // an error ends the wait as well
+				_ = c.Conn.SetWriteDeadline(time.Now().Add(c.writeTimeout)) // if this fails, so does the wait
 			}
 			return false
 		}

@@ -18,9 +18,9 @@ type ConnTracker struct {
 
 // TrackedConn is a connection that a ConnTracker can shut down.
 type TrackedConn interface {
-	// CloseWhenIdle closes the connection once its requests are answered, without blocking. Shutdown calls it twice. With
-	// unused false, the target is connections between requests. With unused true, it is connections that never sent a
-	// request.
+	// CloseWhenIdle closes the connection once its requests are answered, without blocking. Shutdown calls it twice: with
+	// unused false to close connections that are between requests, and with unused true to close those that never sent
+	// one.
 	CloseWhenIdle(unused bool)
 }
 
@@ -47,8 +47,9 @@ func (r *ConnTracker) Draining() bool { return r.draining.Load() }
 // Closing reports whether idle connections should be closed.
 func (r *ConnTracker) Closing() bool { return r.closingIdleConns.Load() }
 
-// Shutdown starts draining. After linger, or when ctx ends, it tells all connections to close when idle, and returns.
-// Requests in progress continue, and a new connection has up to firstRequestTimeout to start its first request.
+// Shutdown drains the connections. For the duration of linger, or until ctx ends, responses tell clients to reconnect.
+// Shutdown then closes the idle connections and returns; requests in progress continue. A connection that has not sent
+// a request yet gets firstRequestTimeout to do so.
 func (r *ConnTracker) Shutdown(ctx context.Context, linger, firstRequestTimeout time.Duration) {
 	r.draining.Store(true)
 	time.AfterFunc(firstRequestTimeout, func() { r.closeAllWhenIdle(true) })

@@ -6,14 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// livenessCheck detects during one Read that the backend's host is gone, by asking the kernel whether retransmissions
-// and keepalive probes are acknowledged.
+// livenessCheck detects during a Read that the backend's host is gone. It asks the kernel whether retransmissions and
+// keepalive probes are being acknowledged.
 //
-// The alternatives do not work. Every write by another stream extends the read timeout, gRPC servers penalize frequent
-// pings, and TCP_USER_TIMEOUT also drops a live peer whose window stays closed.
+// The read timeout cannot detect this on a shared connection, because every new request extends it. Pings are no
+// option, because gRPC servers penalize frequent ones. TCP_USER_TIMEOUT would also drop a live peer that has stopped
+// reading.
 type livenessCheck struct {
-	nextCheckAt     time.Duration // relative to BackendConn.createdAt
-	lastCheckFailed bool          // the previous check failed
+	nextCheckAt     time.Duration // as time since BackendConn.createdAt
+	lastCheckFailed bool
 }
 
 // isPeerDead runs the check if it is due. It returns true only after two failures in a row, because an ACK may be in
@@ -23,11 +24,11 @@ func (l *livenessCheck) isPeerDead(b *BackendConn, now time.Duration) bool {
 		return false
 	}
 
-	// remaining is how much of AckTimeout is left since the last ACK. The Last_* fields are ages in milliseconds.
+	// Last_ack_recv and Last_data_sent are the milliseconds since those events.
 	tcp := b.tcpInfo()
 	remaining := b.AckTimeout - time.Duration(tcp.Last_ack_recv)*time.Millisecond
-	// The peer owes an ACK if data was retransmitted since its last ACK, or if probes went unanswered. One lost probe
-	// proves nothing, because zero-window probes are up to two minutes apart.
+	// The peer is silent if it has not acknowledged a retransmission, or at least two probes. A single lost probe proves
+	// nothing, because the next one may come two minutes later.
 	unanswered := tcp.Probes > 1 || (tcp.Retransmits > 0 && tcp.Last_data_sent < tcp.Last_ack_recv)
 
 	wasSuspect := l.lastCheckFailed

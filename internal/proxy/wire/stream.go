@@ -77,7 +77,7 @@ func CopyBidirectional(ctx context.Context, client, backend net.Conn, halfCloseT
 	forward := func(to, from net.Conn) {
 		// The buffer holds just one TLS record, because tunnels are numerous and mostly idle.
 		if _, err := io.CopyBuffer(to, from, make([]byte, 16<<10)); err != nil {
-			abort() // neither side may wait for the other
+			abort() // close both connections, so that the opposite direction ends too
 		}
 		_ = CloseWrite(to) // an error means that the connection is already closed
 	}
