@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// A timeout is counted in steps, so that a stall of the whole machine uses up only one of them.
+	// A timeout is split into this many sleeps. If the whole machine freezes for a while, only one of them is lost.
 	timeoutSteps = 10
-	// A process may spin forever. A timeout therefore grows at most to maxTimeoutFactor times its length, and never by
-	// more than maxTimeoutExtension.
+	// These limits end the wait for a process that stays busy forever. A timeout is extended to at most maxTimeoutFactor
+	// times its length, and by at most maxTimeoutExtension.
 	maxTimeoutFactor    = 50
 	maxTimeoutExtension = 10 * time.Minute
 )
@@ -26,7 +26,7 @@ func WithTimeout(ctx context.Context, timeout time.Duration, pid int) (context.C
 	return withTimeout(ctx, timeout, func() processActivity { return readActivity(pid) })
 }
 
-// withTimeout cancels the returned context after timeoutSteps idle steps. read reports the activity of the process.
+// withTimeout implements WithTimeout. read returns the current activity of the process.
 func withTimeout(ctx context.Context, timeout time.Duration,
 	read func() processActivity) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -37,8 +37,8 @@ func withTimeout(ctx context.Context, timeout time.Duration,
 		before := read()
 		for idle := 0; idle < timeoutSteps && wake.Sleep(ctx, step) == nil; {
 			now := read()
-			// A step is busy if the process waits for the disk, or was runnable for over half of it. Busy steps use up the
-			// extension first; after that they count as idle.
+			// Do not count this step if the process is waiting for the disk, or wanted a CPU for over half of the step. Once the
+			// extension is used up, every step counts.
 			if extension > 0 && (now.waitsForDisk || now.runnableTime-before.runnableTime > step/2) {
 				extension -= step
 			} else {
