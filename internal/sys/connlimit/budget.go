@@ -14,25 +14,26 @@ import (
 // Budget limits the file descriptors and the memory that the HTTP proxies of a process use for requests. Each request
 // holds a Claim, which covers one backend connection at a time.
 //
-// A client gets another Claim only while the amount that it holds is smaller than the free amount. This always leaves
-// room for the next client. A host may hold three times the free amount, and a namespace seven times.
+// A client is refused once it holds as much as is still free, so on its own it can take half of the budget. In the same
+// way, a host name can take three quarters, and a namespace seven eighths.
 type Budget struct {
-	// SpareFiles is how many files may hold buffered bodies. The same number is available for UDP sessions.
+	// SpareFiles is how many file descriptors are set aside for bodies that are buffered on disk. As many again are set
+	// aside for UDP sessions.
 	SpareFiles int
 
-	// lockFreeClaimsLeft is how many more claims can be acquired without the lock and without a fairness check. These claims are
-	// enough for nearly all normal traffic.
+	// lockFreeClaimsLeft counts a pool of claims that are granted without the lock and without a fairness check. The pool
+	// is large enough for nearly all normal traffic.
 	lockFreeClaimsLeft atomic.Int64
-	isHalfUsed         atomic.Bool // half of the budget is in use, so even fast claims must be checked for fairness
+	isHalfUsed         atomic.Bool // if set, every claim is checked for fairness
 	sockets            backendSockets
-	limits             *Limits // the Limits that own this Budget
+	limits             *Limits
 	refusalCounts      [numResources]atomic.Uint64
 	log                *slog.Logger
 	warnLimiter        rate.Sometimes
 
 	mu            sync.Mutex
 	total, free   resourceAmounts
-	usageByHolder map[Holder]resourceAmounts // by client, by host and by namespace; see fairShareLimits
+	usageByHolder map[Holder]resourceAmounts // has an entry for each client, host and namespace
 }
 
 // The indexes of resourceAmounts.
@@ -50,11 +51,11 @@ type resourceAmounts [numResources]int64
 const memoryPerRequest = 128 << 10
 
 func newBudget(files int, memory int64, log *slog.Logger) *Budget {
-	// Set aside one share of spare files for buffered bodies, and one for UDP sessions. Backend sockets get the rest.
-	// There are fewer claims than sockets, so that closing idle sockets always makes room for a request.
+	// Buffered bodies and UDP sessions get a sixteenth of the files each, and backend sockets get the rest. Allow fewer
+	// requests than sockets, so that closing idle sockets always makes room for a request.
 	spare := max(files/16, 1)
 	claims := int64(files - 4*spare)
-	lockFree := min(claims, memory/memoryPerRequest) / 8 // an eighth of the budget goes to fast claims
+	lockFree := min(claims, memory/memoryPerRequest) / 8 // an eighth of the budget
 	b := &Budget{
 		SpareFiles:    spare,
 		sockets:       backendSockets{freeSockets: files - 2*spare, byOwner: map[IdleCloser]int{}},
@@ -71,13 +72,13 @@ func newBudget(files int, memory int64, log *slog.Logger) *Budget {
 
 // Holder identifies the client and the site that a Claim is charged to.
 type Holder struct {
-	Client    netip.Addr // invalid: the proxy itself
+	Client    netip.Addr // the zero Addr for the proxy's own requests
 	Namespace string
-	Host      string // any name for a site of that namespace
+	Host      string // tells the sites of one namespace apart
 }
 
-// fairShareLimit is one account that a Claim is charged to: a client, a host or a namespace. The account may hold maxMultipleOfFree
-// times the free amount.
+// fairShareLimit limits one client, host or namespace. It is refused once it holds maxMultipleOfFree times as much as
+// is still free.
 type fairShareLimit struct {
 	key               Holder
 	maxMultipleOfFree int64
@@ -95,12 +96,12 @@ func (h Holder) fairShareLimits() [3]fairShareLimit {
 type Claim struct {
 	budget *Budget
 	holder Holder
-	amount resourceAmounts // zero for a fast claim
+	amount resourceAmounts // zero for a lock-free claim
 }
 
 // Acquire claims the resources for one request, plus extraMemory bytes.
 func (b *Budget) Acquire(h Holder, extraMemory int64) (c Claim, ok bool) {
-	// Try a fast claim first, which needs no lock. If none is left, undo the decrement.
+	// Try the lock-free pool first. If it is empty, undo the decrement.
 	if extraMemory == 0 && !b.isHalfUsed.Load() {
 		if b.lockFreeClaimsLeft.Add(-1) >= 0 {
 			return Claim{budget: b}, true
@@ -131,7 +132,7 @@ func (b *Budget) acquireFairShare(h Holder, wanted resourceAmounts) (c Claim, ok
 
 	for _, level := range h.fairShareLimits() {
 		for r, held := range b.usageByHolder[level.key] {
-			// The empty key is the client account of the proxy's own requests, which has no limit.
+			// The proxy's own requests have no client address, so their client key is empty. They skip the per-client limit.
 			if level.key != (Holder{}) && wanted[r] > 0 && held/level.maxMultipleOfFree >= b.free[r] {
 				b.recordRefusal(r, h)
 				return c, false
@@ -177,7 +178,7 @@ func (b *Budget) updateUsage(c Claim, sign int64) {
 func (c *Claim) Release() {
 	switch b := c.budget; {
 	case b == nil: // already released
-	case c.amount == resourceAmounts{}: // a fast claim
+	case c.amount == resourceAmounts{}: // a lock-free claim
 		b.lockFreeClaimsLeft.Add(1)
 	default:
 		b.mu.Lock()

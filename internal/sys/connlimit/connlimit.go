@@ -20,9 +20,9 @@ import (
 	"minato/internal/sys/heap"
 )
 
-// groupFileShares gives each group of listeners its share of all file descriptors: part 8 means an eighth. files is how
-// many descriptors one connection needs; the proxies need a second one for the backend. A fifth of all descriptors is
-// left as a reserve.
+// groupFileShares divides the process's file descriptors among the groups of listeners. {8, 1} means that the group
+// gets an eighth of them, and that each connection needs one. A proxied connection needs two. A fifth of all
+// descriptors is left as a reserve.
 var groupFileShares = map[string]struct{ part, files int }{
 	proxyGroup:  {2, 2},
 	"api":       {8, 1},
@@ -31,10 +31,11 @@ var groupFileShares = map[string]struct{ part, files int }{
 	"tcp":       {32, 1}, // kubelets
 }
 
-// proxyGroup is the group of the HTTP proxies.
+// proxyGroup names the listener group of the HTTP proxies.
 const proxyGroup = "ingress"
 
-// defaultFileDivisor is the part for every other group, such as health checks, metrics, the control socket and the dashboard.
+// defaultFileDivisor gives 1/128 of the file descriptors to each group that is not in groupFileShares, such as health
+// checks, metrics and the dashboard.
 const defaultFileDivisor = 128
 
 // Limits holds the limits of one process. It is safe for concurrent use, and is a prometheus.Collector.
@@ -66,14 +67,15 @@ func NewWithCapacity(files int, memory int64, log *slog.Logger) *Limits {
 		maxMemory: memory,
 		log:       log,
 		groups:    map[string]*listenerGroup{},
-		// The other half of the memory is for connections, and for garbage.
+		// Requests get half of the memory. The other half is for connections, and for garbage that is not collected yet.
 		Budget: newBudget(files/s.part/s.files, memory/2, log),
 	}
 	l.Budget.limits = l
 	return l
 }
 
-// memoryPerConnection is four times what a connection needs with TLS and an unfinished request.
+// memoryPerConnection is the memory planned for each client connection. It is four times the real need of a TLS
+// connection with an unfinished request.
 const memoryPerConnection = 256 << 10
 
 // groupByName returns the group of a listener, and creates it on first use. "dns/node1" belongs to the group "dns".
@@ -123,7 +125,7 @@ type listenerGroup struct {
 	limitLogged   bool // the limit was reached, and this has been logged
 	connsByClient map[netip.Addr]int
 
-	quicHandshakes int // QUIC handshakes in progress
+	quicHandshakes int
 	quicByClient   map[netip.Addr]int
 }
 
@@ -133,7 +135,8 @@ func (g *listenerGroup) admit(client netip.Addr) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
-	// Loop while the group is full or the client has half of it. Evicting calls release, which takes g.mu.
+	// Evict idle connections while the group is full, or while this client holds half of the group's limit. Eviction takes
+	// g.mu, so unlock around it.
 	for g.openConns >= g.maxConns || (client.IsValid() && g.connsByClient[client] >= g.maxConns/2) {
 		if c := g.pickConnToEvict(client); c != nil {
 			g.evictedConns++

@@ -1,4 +1,4 @@
 package connlimit
 
-// fileLimit returns a number that is enough for the dashboard. Windows has no limit to read.
+// fileLimit returns a fixed number, because Windows has no RLIMIT_NOFILE. It is enough for serving the dashboard.
 func fileLimit() int { return 16 * defaultFileLimit }

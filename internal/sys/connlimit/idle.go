@@ -15,16 +15,17 @@ type TCPConn struct {
 	Slot
 }
 
-// Slot is a connection's entry in the limits of its group. A new Slot counts as busy until the first EndRequest, so
-// only servers that report their requests have idle connections evicted. BeginRequest and EndRequest accept a nil Slot.
+// Slot is one connection's place within the connection limit. At the limit, idle connections are evicted. A connection
+// counts as idle only after EndRequest, so a server that never calls it loses none. BeginRequest and EndRequest accept
+// a nil Slot.
 type Slot struct {
 	evict   func() // closes the connection
 	release func()
 	group   *listenerGroup
 	client  netip.Addr
 
-	// activeRequests is the number of requests minus 1, so it is slotIdle if there are none. Closing sets it to
-	// slotClosed, which is so low that later requests cannot make it valid again.
+	// activeRequests is -1 (slotIdle) for an idle connection, and one higher for each request in progress. Closing sets it
+	// to slotClosed, which is so negative that it stays below slotIdle even if more requests begin.
 	activeRequests         atomic.Int32
 	idleSince              atomic.Int64 // in Unix nanoseconds; 0 if it is not in the idle lists
 	globalElem, clientElem *list.Element
@@ -36,15 +37,15 @@ const (
 	slotClosed = math.MinInt32 / 2
 )
 
-// idleListUpdateInterval is the minimum time between two moves of a connection to the end of the idle list. Requests in
-// between need no lock.
+// idleListUpdateInterval limits how often a connection's position in the idle lists is updated. Each update takes a
+// lock, which most requests thus avoid.
 const idleListUpdateInterval = 100 * time.Millisecond
 
 // BeginRequest marks the connection as busy. It returns false if the connection is already closed, and so cannot carry
 // a response.
 func (c *Slot) BeginRequest() bool { return c == nil || c.activeRequests.Add(1) > slotIdle }
 
-// EndRequest marks the end of a request, or of the busy state that a new Slot starts in.
+// EndRequest marks the end of a request. A new Slot starts out busy, and needs one extra call to become idle.
 func (c *Slot) EndRequest(now time.Time) {
 	if c == nil || c.activeRequests.Add(-1) != slotIdle {
 		return
@@ -79,8 +80,8 @@ func (c *Slot) Release() {
 
 // pickConnToEvict returns an idle connection to close so that client can connect, or nil. The caller must hold g.mu.
 //
-// A client with more than an eighth of the group loses one of its own connections first. Otherwise it could push out
-// other clients before their first request. A client with half of the group never displaces another client.
+// A client that holds over an eighth of the limit loses one of its own connections first. Otherwise it could evict
+// other clients before they send their first request. A client that holds half of the limit never evicts others.
 func (g *listenerGroup) pickConnToEvict(client netip.Addr) (c *Slot) {
 	if g.connsByClient[client] > g.maxConns/8 {
 		c = g.idle.takeOldest(g.idle.byClient[client])
@@ -91,7 +92,8 @@ func (g *listenerGroup) pickConnToEvict(client netip.Addr) (c *Slot) {
 	return c
 }
 
-// idleConns lists connections in the order in which they became idle. Some may be in use again.
+// idleConns lists connections in the order in which they became idle. A connection stays listed when it becomes busy
+// again, so takeOldest has to check.
 type idleConns struct {
 	all      list.List
 	byClient map[netip.Addr]*list.List

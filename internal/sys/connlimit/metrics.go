@@ -42,8 +42,8 @@ func (l *Limits) Collect(out chan<- prometheus.Metric) {
 
 		out <- prometheus.MustNewConstMetric(evictedTotal, prometheus.CounterValue, float64(evicted))
 		for r, name := range resourceNames {
-			out <- prometheus.MustNewConstMetric(budgetRefusalsDesc, prometheus.CounterValue, float64(l.Budget.refusalCounts[r].Load()),
-				name)
+			out <- prometheus.MustNewConstMetric(budgetRefusalsDesc, prometheus.CounterValue,
+				float64(l.Budget.refusalCounts[r].Load()), name)
 		}
 	}
 }

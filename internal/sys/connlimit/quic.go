@@ -12,18 +12,18 @@ type QUICSlot struct {
 	releaseHandshake func()
 }
 
-// AdmitQUIC counts a QUIC connection among the connections of the HTTP proxies, and returns nil at a limit. closeConn
-// is called if the connection is evicted.
+// AdmitQUIC counts a QUIC connection towards the connection limit of the HTTP proxies. It returns nil if the connection
+// is refused. closeConn is called if the connection is evicted later.
 //
-// The limits are low, because a refused client falls back to TCP: handshakes get an eighth of all connections, and one
-// client at most a sixteenth.
+// Handshakes may use an eighth of the limit, and one client a sixteenth. These shares can be small, because a refused
+// client falls back to TCP.
 func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 	g := b.limits.groupByName(proxyGroup)
 	client := ClientKey(from)
 	window := b.HTTP3Window()
 
-	// count adjusts the group's handshakes and this client's QUIC connections, and reports whether both are within their
-	// limits. It counts even if they are not, so the caller must undo a refused call.
+	// count adds to the number of handshakes and of this client's connections, and reports whether both are within their
+	// limits. If not, the caller must subtract them again.
 	count := func(handshakes, conns int) (fits bool) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -34,7 +34,7 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 			delete(g.quicByClient, client)
 		}
 
-		// A client may fill the flow control window of each of its connections.
+		// Allow a client only as many connections as fit in half of the memory when their receive windows are full.
 		fitInMemory := int(b.limits.maxMemory / 2 / (window.MaxStreams * window.MemoryPerStream))
 		maxPerClient := max(min(g.maxConns/16, fitInMemory), 2)
 		fits = g.quicHandshakes <= max(g.maxConns/8, 4) && g.quicByClient[client] <= maxPerClient
@@ -49,7 +49,6 @@ func (b *Budget) AdmitQUIC(from netip.Addr, closeConn func()) *QUICSlot {
 		return nil
 	}
 
-	// The slot counts as a handshake until releaseHandshake, and as a connection until release.
 	h := &QUICSlot{
 		Slot:             Slot{group: g, client: client},
 		releaseHandshake: sync.OnceFunc(func() { count(-1, 0) }),

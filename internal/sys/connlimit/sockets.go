@@ -16,8 +16,8 @@ var ErrBudgetExhausted = errors.New("the proxy has too many requests")
 // IdleCloser is a connection pool that can close its idle connections.
 type IdleCloser interface{ CloseIdle() }
 
-// backendSockets counts the connections to backends. Claims cannot limit them, because idle connections belong to no
-// request.
+// backendSockets limits the number of connections to backends. Limiting requests is not enough, because connections
+// stay open in pools between requests.
 type backendSockets struct {
 	reserveMu sync.Mutex // held while idle connections are closed to make room
 
@@ -26,8 +26,8 @@ type backendSockets struct {
 	byOwner     map[IdleCloser]int
 }
 
-// Dial calls dial, and counts the connection until it is closed. At the limit, it first asks all owners to close their
-// idle connections. Both owner and b may be nil.
+// Dial calls dial, and counts the connection until it is closed. owner is the pool that will keep the connection. At
+// the limit, all pools are first asked to close their idle connections. Both owner and b may be nil.
 func (b *Budget) Dial(owner IdleCloser, dial func() (net.Conn, error)) (net.Conn, error) {
 	if b == nil {
 		return dial()
@@ -75,7 +75,7 @@ func (s *backendSockets) reserve(owner IdleCloser) bool {
 	return false
 }
 
-// adjustCount changes the number of an owner's sockets, unless that would exceed the limit.
+// adjustCount adds delta to the number of a pool's sockets, unless that would exceed the limit.
 func (s *backendSockets) adjustCount(owner IdleCloser, delta int) (ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
