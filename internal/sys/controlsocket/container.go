@@ -31,7 +31,8 @@ func ServeInContainer(ctx context.Context, b Backend) error {
 	return serveRoutes(ctx, sameUserListener{l}, withProfiles(b.commonReadOnlyRoutes()))
 }
 
-// sameUserListener closes connections from other users and containers. An abstract socket has no file mode to do that.
+// sameUserListener rejects connections from other users and containers. File permissions cannot do that, because an
+// abstract socket has none.
 type sameUserListener struct{ *net.UnixListener }
 
 func (l sameUserListener) Accept() (net.Conn, error) {
@@ -69,7 +70,8 @@ func checkPeer(conn *net.UnixConn) error {
 	return nil
 }
 
-// Pipe connects in and out to the control socket of this container, until one side ends. It writes Greeting first.
+// Pipe relays between the given streams and this container's control socket, until one side ends. It writes Greeting to
+// out first.
 func Pipe(ctx context.Context, in io.Reader, out io.Writer) error {
 	conn, err := net.DialUnix("unix", nil, containerSocket())
 	if err == nil {

@@ -28,13 +28,13 @@ import (
 type Node struct {
 	Name  string `json:"name"`
 	Addr  string `json:"addr"`
-	Netns string `json:"netns"` // mount point; empty: the host's own
+	Netns string `json:"netns"` // path of the node's network namespace; empty for the host's
 	Ready bool   `json:"ready"`
 	// Condition describes a fault or a user's action: "stopped", "killed", "agent paused", "cut off".
 	Condition string `json:"condition,omitempty"`
 }
 
-// ExitCodeHeader carries the exit code for the CLI, for commands with more than two exit codes.
+// ExitCodeHeader is the response header that tells the CLI which exit code to use.
 const ExitCodeHeader = "X-Minato-Exit"
 
 // Query holds the options of a request, named as on the command line.
@@ -42,13 +42,13 @@ type Query struct {
 	Node      string // the node to ask about; empty: the first one
 	From      string // explain: where the connection starts
 	Protocol  string
-	Namespace string // explain: used for svc/NAME, and for the pod if From is empty
+	Namespace string // explain: the namespace of svc/NAME, and of the client pod if From is empty
 	Output    string // OutputText, OutputJSON or OutputYAML
 	Selector  string // show and flows: only this Service
 	Watch     bool   // status and flows: keep printing changes
 	Width     int    // explain and status: the columns of the client's terminal; 0 if it has none
-	Verbose   bool   // explain and status: show everything on a terminal too
-	Strict    bool   // explain: an answer that is not certain has its own exit code
+	Verbose   bool   // explain and status: do not shorten the output on a terminal
+	Strict    bool   // explain: use a separate exit code if the result is uncertain
 }
 
 // The output formats. Text is a table or plain lines.
@@ -84,13 +84,13 @@ type Backend struct {
 	Dashboard   http.Handler // serves the paths below /dashboard
 	// PausePodSync stops the kubelets from syncing pods, calls onPaused, and blocks until ctx is canceled.
 	PausePodSync func(ctx context.Context, onPaused func())
-	// Inspect reads one fact from the node of an agent, for a client that computes explain and doctor itself. It may be
-	// nil.
+	// Inspect reads one piece of state from the agent's node. It serves clients that run explain and doctor on their own
+	// side. It may be nil.
 	Inspect func(ctx context.Context, what string, v url.Values, w io.Writer) error
 }
 
-// A client reaches the control socket of a pod by running PodBinary with PodFlag in the pod's container. That process
-// writes Greeting when it is connected, and then passes on its input and output.
+// To reach the control socket of a pod, a client executes PodBinary with PodFlag in the pod's container. That process
+// connects to the socket, writes Greeting, and then relays between the socket and its stdin and stdout.
 const (
 	PodBinary = "/minato-agent"
 	PodFlag   = "control"
@@ -132,7 +132,7 @@ func serveRoutes(ctx context.Context, l net.Listener, routes http.Handler) error
 	return nil
 }
 
-// commonReadOnlyRoutes returns the read-only routes that the pods of a cluster serve too.
+// commonReadOnlyRoutes returns the read-only routes that both an instance and an agent pod serve.
 func (b Backend) commonReadOnlyRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", bufferedHandler(func(r *http.Request, q Query, w io.Writer) (int, error) {

@@ -17,11 +17,11 @@ type probeMessage struct {
 	End    bool   `json:"end,omitempty"`
 	Output string `json:"output,omitempty"`
 	Exit   int    `json:"exit,omitempty"`
-	Error  string `json:"error,omitempty"` // may come with an output
+	Error  string `json:"error,omitempty"` // can be set together with Output
 }
 
 func (b Backend) serveProbe(w http.ResponseWriter, r *http.Request) {
-	lines := json.NewEncoder(flushWriter{w, http.NewResponseController(w)}) // an error means that the client has gone
+	lines := json.NewEncoder(flushWriter{w, http.NewResponseController(w)})
 	notify := func(text string) { _ = lines.Encode(probeMessage{Say: text}) }
 
 	var out strings.Builder
