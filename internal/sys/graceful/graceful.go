@@ -83,7 +83,7 @@ func (d *Server) ServeTLS(l net.Listener) error {
 	return d.serve(l, func(l net.Listener) error { return d.http.ServeTLS(l, "", "") })
 }
 
-// serve registers l for Shutdown and runs serve on it. If Shutdown has already begun, it only closes l.
+// serve registers l so that Shutdown closes it, and calls the given function with it. After Shutdown, it only closes l.
 func (d *Server) serve(l net.Listener, serve func(net.Listener) error) error {
 	d.mu.Lock()
 	if d.draining.Load() {
@@ -104,9 +104,9 @@ func (d *Server) serve(l net.Listener, serve func(net.Listener) error) error {
 	return err
 }
 
-// Shutdown stops accepting connections, and returns when all requests on accepted connections have been answered. It
-// returns an error if ctx ends earlier; call Close then. During linger, clients with open connections learn from each
-// response that the connection will close. Afterwards, idle connections are closed.
+// Shutdown stops accepting connections, and returns when all requests on accepted connections have been answered. Idle
+// connections stay open for the duration of linger, while responses carry "Connection: close". If ctx ends first,
+// Shutdown returns an error, and the caller should call Close.
 func (d *Server) Shutdown(ctx context.Context, linger time.Duration) error {
 	d.mu.Lock()
 	d.draining.Store(true)
@@ -120,7 +120,8 @@ func (d *Server) Shutdown(ctx context.Context, linger time.Duration) error {
 	return d.http.Shutdown(ctx)
 }
 
-// waitForFirstRequests returns after linger, once every new connection has sent a request or had enough time for one.
+// waitForFirstRequests waits at least for linger. It then waits until every connection has sent a request, or until
+// firstRequestTimeout has passed since the call.
 func (d *Server) waitForFirstRequests(ctx context.Context, linger time.Duration) {
 	const step = time.Millisecond
 	begin := time.Now()
@@ -139,7 +140,6 @@ func (d *Server) waitForFirstRequests(ctx context.Context, linger time.Duration)
 	}
 }
 
-// allConnsHaveRequests reports whether every connection has sent a request.
 func (d *Server) allConnsHaveRequests() bool {
 	noNewConns := true
 	d.newConns.Range(func(any, any) bool {
@@ -152,8 +152,8 @@ func (d *Server) allConnsHaveRequests() bool {
 // Close closes all connections at once.
 func (d *Server) Close() error { return d.http.Close() }
 
-// ServeUntilDone serves until ctx is canceled, with TLS if the server has a TLSConfig. Requests in progress then get
-// grace to finish. It returns nil after that, or the error that stopped it earlier.
+// ServeUntilDone serves until ctx is canceled, with TLS if the server has a TLSConfig. It then waits up to grace for
+// requests in progress, and returns nil. If serving fails earlier, it returns that error.
 func ServeUntilDone(ctx context.Context, s *http.Server, l net.Listener, grace time.Duration) error {
 	d := New(s)
 	ended := make(chan error, 1)
