@@ -37,7 +37,7 @@ type Set struct {
 	mu               sync.Mutex
 	unclaimedSockets map[string]*os.File     // received from the predecessor, and not requested yet
 	openSockets      map[string]syscall.Conn // the sockets that a successor would receive
-	successor        *net.UnixConn           // receives all sockets that are opened from now on
+	successor        *net.UnixConn           // set during a handover; newly opened sockets are sent to it
 	handedOver       bool
 }
 
@@ -86,7 +86,6 @@ func (s *Set) PacketConn(name string, open func() (net.PacketConn, error)) (net.
 	return openAndRegister(s, name, func() (net.PacketConn, error) { return net.FilePacketConn(f) })
 }
 
-// storeInherited stores a socket from the predecessor.
 func (s *Set) storeInherited(name string, f *os.File) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,8 +109,8 @@ func (s *Set) PredecessorDone() <-chan struct{} {
 	return s.predecessorDone
 }
 
-// HasSuccessor reports whether a successor has the sockets. If so, a process that stops must leave in place everything
-// that the successor needs too, such as the addresses at which it serves.
+// HasSuccessor reports whether a new process has taken over the sockets. If so, this process must not clean up anything
+// that the new one needs, such as the addresses it listens on.
 func (s *Set) HasSuccessor() bool {
 	if s == nil {
 		return false
@@ -132,8 +131,8 @@ func (s *Set) takeInherited(name string) *os.File {
 	return f
 }
 
-// openAndRegister opens a socket, and adds it to the sockets that a successor receives. It fails if the socket has no file
-// descriptor.
+// openAndRegister opens a socket, and adds it to the sockets that a successor receives. It fails if the socket has no
+// file descriptor.
 func openAndRegister[T any](s *Set, name string, open func() (T, error)) (T, error) {
 	sock, err := open()
 	if err != nil || s == nil {
@@ -160,10 +159,10 @@ func openAndRegister[T any](s *Set, name string, open func() (T, error)) (T, err
 	return sock, nil
 }
 
-// pruneClosedSockets removes closed sockets from a random sample of the offered ones. That keeps the share of closed sockets
-// small, at a cost that does not grow with their number. The caller must hold s.mu.
+// pruneClosedSockets forgets sockets that their owners have closed. It checks only a random sample, so that its cost
+// does not grow with the number of sockets. The caller must hold s.mu.
 func (s *Set) pruneClosedSockets() {
-	remaining := 32 // open sockets to visit; the order of a map makes the sample random
+	remaining := 32 // stop after this many open sockets; map order is random
 	for name, sock := range s.openSockets {
 		raw, err := sock.SyscallConn()
 		if err != nil || raw.Control(func(uintptr) {}) != nil { // Control fails on a closed socket

@@ -23,27 +23,27 @@ import (
 // ErrNoPredecessor means that no process serves at the path: none runs, it does not support handover, or it has died.
 var ErrNoPredecessor = errors.New("no process hands over")
 
-// The messages between predecessor and successor, one per packet. If a meaning changes, so must the version in msgRequestSockets.
+// The messages between the old process (predecessor) and the new one (successor), one per packet. Any change to the
+// protocol needs a new version number in msgRequestSockets.
 const (
 	msgRequestSockets  = "take 1"  // successor: send me your sockets
-	msgSocketPrefix    = "socket " // predecessor: a socket with its name; more may follow until the predecessor ends
+	msgSocketPrefix    = "socket " // predecessor: here is one socket; its name follows the prefix
 	msgAllSocketsSent  = "end"     // predecessor: all sockets that were open have been sent
-	msgSocketsReceived = "have"    // successor: I have received them; from here on, the handover cannot be undone
+	msgSocketsReceived = "have"    // successor: I have all sockets; the handover is now final
 	msgStateReleased   = "yours"   // predecessor: lock and state are released
 	msgSuccessorReady  = "ready"   // successor: I am serving
 
 	maxMessageSize = 4096
-	// messageTimeout limits the wait for a message that the other process can send at once.
+	// messageTimeout limits the wait for a message that the other process should send immediately.
 	messageTimeout = 30 * time.Second
-	// predecessorExitTimeout limits the wait of a ready successor for the predecessor to finish.
+	// predecessorExitTimeout is how long the new process, once it is ready, waits for the old one to finish.
 	predecessorExitTimeout = 5 * time.Second
 )
 
-// Inherit receives the sockets of the process that serves at path, and waits until that process has released its lock
-// and state. The predecessor keeps serving its clients until NotifyReady. An error leaves the predecessor unchanged.
+// Inherit takes over the sockets of the old process that listens at path, and waits until that process has released its
+// lock and state. The old process keeps serving until NotifyReady, and is unaffected if Inherit fails.
 //
-// If ctx is canceled after the sockets were received, Inherit still waits: the predecessor is about to exit, and the
-// caller must know when.
+// Once the sockets are received, the handover cannot be undone, so Inherit ignores a cancellation of ctx from then on.
 func Inherit(ctx context.Context, path string) (*Set, error) {
 	s := New()
 	if err := s.Inherit(ctx, path); err != nil {
@@ -52,7 +52,7 @@ func Inherit(ctx context.Context, path string) (*Set, error) {
 	return s, nil
 }
 
-// Inherit is like the function Inherit, for a Set that has no sockets yet. After an error, it may be called again.
+// Inherit does the same as the package-level Inherit, on an existing empty Set. It may be retried after an error.
 func (s *Set) Inherit(ctx context.Context, path string) error {
 	c, err := new(net.Dialer).DialContext(ctx, "unixpacket", path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
@@ -66,8 +66,7 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 	s.predecessor = c.(*net.UnixConn)
 	s.predecessorDone = make(chan struct{})
 
-	// Canceling ctx interrupts the transfer with an expired deadline. receiveSockets calls stopAbort at the point of no
-	// return, after which ctx is ignored.
+	// Abort the transfer if ctx is canceled, but only until the handover is final.
 	disableCancel := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer disableCancel()
 
@@ -86,7 +85,7 @@ func (s *Set) Inherit(ctx context.Context, path string) error {
 }
 
 // receiveSockets receives the predecessor's sockets, and waits until the predecessor has released its lock and state.
-// It calls commit just before it confirms the receipt, which cannot be undone. If commit returns false, it gives up.
+// Just before it makes the handover final, it calls disableCancel, and gives up if that returns false.
 func (s *Set) receiveSockets(disableCancel func() bool) error {
 	if err := writeMessage(s.predecessor, msgRequestSockets); err != nil {
 		return err
@@ -153,8 +152,7 @@ func (s *Set) Close() {
 	}
 }
 
-// disconnectPredecessor waits for the predecessor to finish, at most until the given time, and closes the connection to
-// it.
+// disconnectPredecessor closes the connection to the old process, once that has finished or the deadline has passed.
 func (s *Set) disconnectPredecessor(until time.Time) {
 	_ = s.predecessor.SetReadDeadline(until)
 	<-s.predecessorDone
@@ -238,8 +236,8 @@ func listenForSuccessors(path string) (*successorListener, error) {
 	return &successorListener{UnixListener: l, path: path}, nil
 }
 
-// successorListener listens on the handover socket. Only the first Close removes the path, because it may later belong
-// to a successor.
+// successorListener listens on the handover socket. Only its first Close removes the socket file. By the time of a
+// second Close, the new process may have created its own file at that path.
 type successorListener struct {
 	*net.UnixListener
 	path string
@@ -265,7 +263,7 @@ func (s *Set) sendAllSockets(ctx context.Context, c *net.UnixConn) (err error) {
 
 	s.mu.Lock()
 	offered := maps.Clone(s.openSockets)
-	s.successor = c // openAndRegister sends the sockets that are opened from now on
+	s.successor = c // from now on, new sockets are sent as soon as they are opened
 	s.mu.Unlock()
 	defer func() {
 		if err != nil {
@@ -308,7 +306,7 @@ func sendSocket(c *net.UnixConn, name string, sock syscall.Conn) error {
 	}
 	var sendErr error
 	_ = c.SetWriteDeadline(time.Now().Add(messageTimeout))
-	_ = raw.Control(func(fd uintptr) { // not File(), which would make the socket blocking in both processes
+	_ = raw.Control(func(fd uintptr) { // File() would make the socket blocking in both processes
 		_, _, sendErr = c.WriteMsgUnix([]byte(msgSocketPrefix+name), unix.UnixRights(int(fd)), nil)
 	})
 	return sendErr
