@@ -8,13 +8,13 @@ import "runtime/debug"
 // defaultGCPercent is the default of GOGC.
 const defaultGCPercent = 100
 
-// RelaxGCForStartup lets the heap grow to five times its live size. The live heap grows throughout a start, and
-// scanning it again and again would take much of the time. restore resets the default, and returns the surplus memory
-// to the system. If GOGC is set, neither has an effect.
+// RelaxGCForStartup speeds up the start of a process by collecting less often: the heap may grow to five times its live
+// size. restore returns to the default, and gives the surplus memory back to the system. If GOGC is set, neither call
+// has an effect.
 func RelaxGCForStartup() (restore func()) { return setStartupGCPercent(400) }
 
-// TightenGCForStartup collects more often than the default. It is for a process whose memory peaks at its start,
-// because its memory limit must cover that peak.
+// TightenGCForStartup collects more often than the default, to lower the memory peak at startup. That peak determines
+// the memory limit that some processes need.
 func TightenGCForStartup() (restore func()) { return setStartupGCPercent(60) }
 
 func setStartupGCPercent(percent int) (restore func()) {
@@ -24,6 +24,6 @@ func setStartupGCPercent(percent int) (restore func()) {
 	}
 	return func() {
 		debug.SetGCPercent(defaultGCPercent)
-		go debug.FreeOSMemory() // the runtime would take minutes to do so
+		go debug.FreeOSMemory() // on its own, the runtime would take minutes to free it
 	}
 }

@@ -12,34 +12,34 @@ const (
 	checkInterval = 5 * time.Second
 	// A process is idle if it allocates at most maxIdleAllocBytes in one checkInterval.
 	maxIdleAllocBytes = 10 << 20
-	// An idle process collects when it has allocated its live heap divided by liveToGarbageRatio.
+	// An idle process collects early once its new allocations reach a fifth of its live heap.
 	liveToGarbageRatio = 5
-	// maxCollectionInterval is a little less than the two minutes after which Go would collect by itself, without
-	// returning pages to the system.
+	// maxCollectionInterval makes this package collect before the runtime's own two-minute timer does. The runtime's
+	// collection would not return pages to the system.
 	maxCollectionInterval = 100 * time.Second
 )
 
 // ReleaseWhenIdle makes an idle program collect early and give all free pages back to the system, until ctx ends.
 //
-// A burst leaves many pages nearly empty. Go fills their gaps with new objects, and a few of those live for minutes, so
-// the pages never become free. After a collection, however, Go first reuses the pages that it filled most recently.
-// With frequent collections those pages are enough, and the nearly empty ones can drain.
+// A burst of allocations leaves many pages nearly empty. They never become free, because Go keeps putting new objects
+// into their gaps. After a collection, however, Go starts again with the pages that it filled most recently. Frequent
+// collections therefore keep new objects out of the older pages, which can then become free.
 func ReleaseWhenIdle(ctx context.Context) error {
 	return idleCollector{maxTickBytesForEarlyGC: maxIdleAllocBytes}.run(ctx)
 }
 
-// ReleaseAfterBursts is like ReleaseWhenIdle, but collects early only after a burst, or while the process is almost
-// completely idle. Otherwise the collections would add to the CPU cost of a steady flow of changes.
+// ReleaseAfterBursts is like ReleaseWhenIdle, but does not collect early under a light, steady load, where the extra
+// collections would cost too much CPU.
 func ReleaseAfterBursts(ctx context.Context) error {
 	return idleCollector{maxTickBytesForEarlyGC: maxIdleAllocBytes / 4}.run(ctx)
 }
 
-// idleCollector decides at which ticks to collect.
+// idleCollector decides every checkInterval whether to run the garbage collector.
 type idleCollector struct {
-	maxTickBytesForEarlyGC uint64 // it collects early only if a tick allocates at most this much
+	maxTickBytesForEarlyGC uint64 // limit on the bytes allocated per tick; ignored after a burst
 	allocatedAtTick        uint64 // total allocations at the last tick
 	allocatedAtCollection  uint64 // total allocations at the last collection
-	sawBurst               bool   // since the last collection
+	sawBurst               bool   // a burst of allocations has occurred since the last collection
 	timeSinceCollection    time.Duration
 }
 
@@ -63,8 +63,8 @@ func (c idleCollector) run(ctx context.Context) error {
 	}
 }
 
-// shouldCollect records one tick, and reports whether to collect now. It never collects during a burst. allocated is
-// the total of all allocations, and live is the heap size after the last collection.
+// shouldCollect is called on every tick, and reports whether to collect now. allocated is the number of bytes ever
+// allocated, and live is the heap size after the last collection.
 func (c *idleCollector) shouldCollect(allocated, live uint64) bool {
 	inTick := allocated - c.allocatedAtTick
 	idle := inTick <= maxIdleAllocBytes
