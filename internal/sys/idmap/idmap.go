@@ -38,7 +38,7 @@ func Parse(text []byte) (m Map) {
 	return m
 }
 
-// IsPartial reports whether some ids are missing, so that root is not the machine's root.
+// IsPartial reports whether only some IDs exist, as in a rootless container.
 func (m Map) IsPartial() bool { return len(m) > 0 }
 
 // Has reports whether a process or a file can have the id.
@@ -48,7 +48,7 @@ func (m Map) Has(id int64) bool {
 
 // FirstMissing returns the lowest id that a partial map lacks.
 func (m Map) FirstMissing() (id int64) {
-	for range m { // the ranges are not sorted, so each pass may advance by only one of them
+	for range m { // the ranges are unsorted, so repeat the scan once per range
 		for _, s := range m {
 			if s.first == id {
 				id += s.count
