@@ -22,8 +22,8 @@ const (
 	maxBackups = 3
 )
 
-// Rotate rotates a log that has reached MaxSize, or recreates a deleted one. Those of the given descriptors that write
-// to the log are switched to the new file, so no line is lost.
+// Rotate rotates a log that has reached MaxSize, or recreates a deleted one. Any of the descriptors that is open on the
+// old file is redirected to the new one, so no line is lost.
 func Rotate(path string, descriptors ...int) error {
 	fi, err := os.Stat(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -72,8 +72,8 @@ func descriptorsForLog(path string, descriptors []int) (logFDs []int) {
 	return logFDs
 }
 
-// Trim empties a log that has reached MaxSize, and keeps up to twice that size of its tail as NAME.1. It works while
-// another process appends to the log, and on a full disk. A line written at that very moment can be lost.
+// Trim empties a log that has reached MaxSize, and saves its last 2*MaxSize bytes as NAME.1. It works on a full disk,
+// and while another process appends to the log, although a line written at that very moment can be lost.
 func Trim(path string) error {
 	fi, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && fi.Size() < MaxSize) {
@@ -99,7 +99,7 @@ func Trim(path string) error {
 	return os.WriteFile(path+".1", tail, fi.Mode().Perm())
 }
 
-// shiftBackups frees the name NAME.1, and drops the oldest part.
+// shiftBackups renames NAME.2 to NAME.3 and NAME.1 to NAME.2, which overwrites the oldest backup.
 func shiftBackups(path string) error {
 	for i := maxBackups; i > 1; i-- {
 		err := os.Rename(fmt.Sprintf("%s.%d", path, i-1), fmt.Sprintf("%s.%d", path, i))
