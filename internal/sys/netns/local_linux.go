@@ -37,7 +37,7 @@ func (n NS) LocalRanges(ipv6 bool) (prefixes []netip.Prefix, err error) {
 // Uplink returns the interface index and the gateway of the route to the internet. The index is 0 if there is no such
 // route.
 func (n NS) Uplink(ipv6 bool) (link int, gateway netip.Addr) {
-	far := netip.MustParseAddr("203.0.113.1") // no network has these addresses, and nothing is sent
+	far := netip.MustParseAddr("203.0.113.1") // a documentation address, used only for the route lookup
 	if ipv6 {
 		far = netip.MustParseAddr("3fff::1")
 	}

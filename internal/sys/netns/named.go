@@ -59,7 +59,7 @@ func mountNewNamespace(path string) error {
 	})
 }
 
-// Delete unmounts the namespace at path. The kernel removes the namespace after its last process and socket. It is not
+// Delete unmounts the namespace at path. The kernel keeps the namespace until no process or socket uses it. It is not
 // an error if path does not exist.
 func Delete(path string) error {
 	err := unix.Unmount(path, unix.MNT_DETACH)
@@ -86,7 +86,7 @@ func Delete(path string) error {
 		return fmt.Errorf("remove network namespace %s: %w", path, err)
 	}
 
-	// After the last namespace, remove the directory and the mount from makeDirSharedMount. Create and iproute2 recreate both.
+	// If this was the last namespace, unmount and remove the directory. Create and iproute2 recreate it when needed.
 	if left, err := os.ReadDir(dir); err == nil && len(left) == 0 {
 		if dir == Dir {
 			_ = unix.Unmount(dir, unix.MNT_DETACH)
@@ -126,8 +126,8 @@ func lockDir(dir string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// makeDirSharedMount makes Dir a mount point with shared propagation while it is still empty, as the first `ip netns add`
-// does. If iproute2 did this later, its mount would cover our namespaces, and they could no longer be removed.
+// makeDirSharedMount turns an empty Dir into a mount point with shared propagation, as the first `ip netns add` does.
+// If iproute2 did this later, its mount would hide our namespaces, and they could no longer be removed.
 func makeDirSharedMount() error {
 	if entries, err := os.ReadDir(Dir); err != nil || len(entries) > 0 {
 		return err

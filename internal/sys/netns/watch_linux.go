@@ -31,12 +31,12 @@ func (n NS) SubscribeRouteEvents(groups ...int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "netlink"), nil
 }
 
-// eventDebounceDelay merges the kernel's events about a new interface. There are many of them, and every pod adds an
-// interface.
+// eventDebounceDelay is how long to collect link events before handling them together. Every new pod adds an interface,
+// which causes many events.
 const eventDebounceDelay = 200 * time.Millisecond
 
-// WatchLinks calls read at once, and again after every change of an interface or an address, or any message of the
-// additional groups. It returns the first error of read, or nil when ctx is canceled.
+// WatchLinks calls read at once, and again whenever an interface or an address changes. groups lists further rtnetlink
+// groups to watch. It returns the first error of read, or nil when ctx is canceled.
 func (n NS) WatchLinks(ctx context.Context, read func() error, groups ...int) error {
 	groups = append(groups, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR)
 	events, err := n.SubscribeRouteEvents(groups...)
@@ -55,8 +55,8 @@ func (n NS) WatchLinks(ctx context.Context, read func() error, groups ...int) er
 	return nil
 }
 
-// awaitEvents returns eventDebounceDelay after the next event, or when the socket is closed. It ignores the content of
-// the events, so it does not matter if some were lost (ENOBUFS).
+// awaitEvents waits for an event, and then discards further events for eventDebounceDelay. It returns early if the
+// socket is closed. Lost events (ENOBUFS) do not matter, because their content is not used.
 func awaitEvents(events *os.File) {
 	var buf [1]byte
 	_ = events.SetReadDeadline(time.Time{})
