@@ -128,8 +128,8 @@ func echoWithTimeout(ns netns.NS, network, address string, timeout time.Duration
 
 var udpPortCounter atomic.Uint32
 
-// nextUDPSourcePort cycles through the ports above the kernel's ephemeral range. The kernel would choose at random, and a
-// datagram that reuses an earlier port would follow that earlier conntrack flow.
+// nextUDPSourcePort cycles through the ports above the kernel's ephemeral range. A port chosen by the kernel may have
+// been used before, and the datagram would then follow the old conntrack entry.
 func nextUDPSourcePort() int {
 	const first = 61000
 	return first + int(udpPortCounter.Add(1)%(1<<16-first))
