@@ -34,7 +34,7 @@ func NewBatch() *Batch {
 	return b
 }
 
-// The first message of a batch has one attribute: the expected generation.
+// Offsets in Batch.buf. It starts with a BATCH_BEGIN message, whose only attribute is the expected generation.
 const (
 	generationOffset   = headerLen + 4
 	firstMessageOffset = generationOffset + 4
@@ -68,14 +68,14 @@ func (b *Batch) recordErrorf(format string, a ...any) {
 	}
 }
 
-// addMessage appends a message. names has the name of the table, and optionally that of an object in the table.
-// Sequence numbers start at 1, because the batch itself has 0.
+// addMessage appends a message. names holds the table's name, optionally followed by that of a chain or set. Messages
+// are numbered from 1, because BATCH_BEGIN has sequence number 0.
 func (b *Batch) addMessage(op, flags uint16, f Family, names []string, body ...attrs) {
 	b.messageCount++
 	b.lastMessageOffset = len(b.buf)
 	b.buf.add(encodeMessage(nftablesSubsystem|op, flags, uint32(b.messageCount), f, nil))
 	for i, name := range names {
-		if name == "" || len(name) > 127 { // NFT_NAME_MAXLEN is 256, nft takes 128
+		if name == "" || len(name) > 127 { // the kernel allows 255 bytes, but the nft tool only 127
 			b.recordErrorf("bad name %q", name)
 		}
 		b.buf.add(stringAttr(nameAttrType(op, i), name))
@@ -89,7 +89,8 @@ func (b *Batch) finishMessage() {
 	binary.NativeEndian.PutUint32(b.buf[b.lastMessageOffset:], uint32(len(b.buf)-b.lastMessageOffset))
 }
 
-// nameAttrType returns the type of the attribute with the name of the table (0) or of the object in it (1).
+// nameAttrType returns the attribute type that holds a name in a message: the table's name for i = 0, and the chain's
+// or set's name for i = 1.
 func nameAttrType(op uint16, i int) uint16 {
 	if i == 1 && (op == unix.NFT_MSG_NEWCHAIN || op == unix.NFT_MSG_DELCHAIN) {
 		return unix.NFTA_CHAIN_NAME
@@ -137,7 +138,7 @@ func (b *Batch) AddRule(r Rule) { b.addRule(r, unix.NLM_F_APPEND) }
 // InsertRule inserts a rule at the start of its chain.
 func (b *Batch) InsertRule(r Rule) { b.addRule(r, 0) }
 
-// AddRuleAfter adds a rule behind another one of its chain, which was read from the kernel.
+// AddRuleAfter inserts r after previous. previous must have been read from the kernel, so that it has a handle.
 func (b *Batch) AddRuleAfter(r, previous Rule) {
 	b.addRule(r, unix.NLM_F_APPEND, u64(unix.NFTA_RULE_POSITION, previous.Handle))
 }
@@ -218,8 +219,10 @@ func encodeByteOrderHints(s Set) []byte {
 	return binary.NativeEndian.AppendUint32(append(u, 1, 4), order(s.DataType))
 }
 
-// FlushSet deletes all elements of a set. To add a catch-all element in the same batch, delete the old one first:
-// otherwise Linux before 6.5, 6.1.47 and 5.15.128 silently ends up with neither.
+// FlushSet deletes all elements of a set.
+//
+// If the batch then adds a catch-all element, it must delete the old catch-all element before the flush. Otherwise,
+// Linux before 6.5, 6.1.47 and 5.15.128 silently drops the new one too.
 func (b *Batch) FlushSet(f Family, table, set string) {
 	b.addMessage(unix.NFT_MSG_DELSETELEM, 0, f, []string{table, set})
 }
@@ -305,15 +308,15 @@ func (a *attrs) appendElementData(e *Element) {
 	}
 
 	if e.HasCounter {
-		// The counter belongs to the element, not to the set. Until Linux 6.10, the kernel allocates counters that it
-		// copies from a set without waiting for memory, and fails if many are needed at once.
+		// Give each element its own counter, instead of declaring one on the set. Until Linux 6.10, the kernel copies a set's
+		// counter with non-blocking allocations, which fail if many elements are added at once.
 		a.add(nested(unix.NFTA_SET_ELEM_EXPR, stringAttr(unix.NFTA_EXPR_NAME, "counter")))
 	}
 	a.add(commentAttr(unix.NFTA_SET_ELEM_USERDATA, e.Comment))
 }
 
-// wireBytes returns the bytes to send. They include a request to acknowledge the last message, and the end of the
-// batch. The batch itself stays open, so it can be sent again, or grow.
+// wireBytes returns the bytes to send, ending with BATCH_END, and asks the kernel to acknowledge the last message. The
+// batch can still be extended or sent again afterwards.
 func (b *Batch) wireBytes() []byte {
 	flags := binary.NativeEndian.Uint16(b.buf[b.lastMessageOffset+6:]) // nlmsg_flags of the last message
 	binary.NativeEndian.PutUint16(b.buf[b.lastMessageOffset+6:], flags|unix.NLM_F_ACK)

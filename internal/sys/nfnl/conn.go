@@ -63,8 +63,8 @@ func (c *Conn) open() error {
 	return nil
 }
 
-// setSocketBufferSize sets the size of a socket's buffer. It first tries the socket option "forced", which may exceed the
-// machine's limit. A user namespace forbids that, so it falls back to the option "limited".
+// setSocketBufferSize sets a buffer size with privilegedOption, such as SO_SNDBUFFORCE, which may exceed the sysctl
+// limit. A user namespace forbids that, so it then uses fallbackOption, such as SO_SNDBUF.
 func setSocketBufferSize(fd, privilegedOption, fallbackOption, size int) error {
 	err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, privilegedOption, size)
 	if errors.Is(err, unix.EPERM) {
@@ -85,13 +85,12 @@ func (c *Conn) Close() error {
 	return os.NewSyscallError("close", unix.Close(fd))
 }
 
-// dumpBufferSize holds one part of a dump. The kernel sends parts of up to 32 KiB if the reader's buffer is large
-// enough (netlink_dump). For each part, it walks a hash set from the start, so half this size would double the time; a
-// larger buffer saves nothing.
+// dumpBufferSize is large enough to make the kernel send dumps in its largest parts, of 32 KiB (see netlink_dump).
+// Smaller parts are slower, because the kernel walks a hash set from its start for each part.
 const dumpBufferSize = 64 << 10
 
-// request sends a request, and passes every part of the response to the callback each. Unless the request is a dump,
-// the response has only one part. If a set or table does not exist, the error is ENOENT.
+// request sends a request, and calls the given function for every part of the response. Only a dump has several parts.
+// If a set or table does not exist, the error is ENOENT.
 func (c *Conn) request(typ, flags uint16, f Family, req attrs, each func([]byte)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +176,7 @@ func (c *Conn) commit(b *Batch) error {
 		return fmt.Errorf("nf_tables: send batch of %d bytes: %w", len(out), err)
 	}
 
-	// Read until no response is left. The outcome is unknown until a message is refused or the last one is acknowledged.
+	// Read all responses. The outcome stays unknown unless the kernel refuses a message or acknowledges the last one.
 	var refusal *Error
 	outcome := fmt.Errorf("nf_tables: %w", ErrUnknownOutcome)
 	for {
@@ -198,7 +197,8 @@ func (c *Conn) commit(b *Batch) error {
 				outcome = refusal
 			case m.errno != 0:
 				refusal.OtherFailures++
-			case refusal == nil && m.endsResponse && int(m.seq) == b.messageCount: // the acknowledgement of the batch's last message
+			// the acknowledgement of the batch's last message
+			case refusal == nil && m.endsResponse && int(m.seq) == b.messageCount:
 				outcome = nil
 			}
 		}

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Flow is a tracked connection in the namespace, in the default conntrack zone. For a ping, the port of Src is its id.
+// Flow is a conntrack entry in the default zone. For a ping, the port of Src holds the ICMP ID.
 type Flow struct {
 	Family             Family
 	Protocol           uint8
 	Src, Dst           netip.AddrPort // the original direction
-	ReplySrc, ReplyDst netip.AddrPort // the reply direction: the backend, and the client after SNAT
+	ReplySrc, ReplyDst netip.AddrPort // the reply direction, which shows the addresses after DNAT and SNAT
 	ID                 uint32         // distinguishes it from a later flow between the same addresses
 	State              string         // state of TCP and SCTP, in lower case; otherwise Replied or Unreplied
 	TTL                time.Duration  // until the kernel forgets the flow, if no more packets come
@@ -49,7 +49,7 @@ const (
 
 	ctaProtoInfoTCP   = 1
 	ctaProtoInfoSCTP  = 3
-	ctaInfoState      = 1 // for both protocols
+	ctaInfoState      = 1 // has the same number for TCP and SCTP
 	ctaTCPFlagsOrig   = 4
 	ctaTCPFlagsReply  = 5
 	tcpUnacknowledged = 0x10 // IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED
@@ -59,7 +59,7 @@ const (
 	ctaProtoNum     = 1
 	ctaProtoSrcPort = 2
 	ctaProtoDstPort = 3
-	ctaProtoICMPID  = 4 // the type and the code follow
+	ctaProtoICMPID  = 4 // the next two attribute numbers are the ICMP type and code
 	ctaProtoICMP6ID = 7
 
 	ctaFilterOrig    = 1
@@ -81,8 +81,8 @@ func (c *Conn) FlowsToPort(f Family, protocol uint8, port uint16, yield func(Flo
 		yield)
 }
 
-// dumpFlows lists the flows of a protocol in the default zone. filter has the ctFilter bits for the attributes in
-// ports.
+// dumpFlows lists the flows of a protocol in the default zone. To filter by port as well, pass the port attributes in
+// ports, and the matching ctFilter bits in filter.
 func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, yield func(Flow)) error {
 	req := slices.Concat(
 		nested(ctaTupleOrig, nested(ctaTupleProto, u8(ctaProtoNum, protocol), ports)),
@@ -96,7 +96,7 @@ func (c *Conn) dumpFlows(f Family, protocol uint8, filter uint32, ports attrs, y
 	return wrapError(err, "list flows")
 }
 
-// FlowOfReply returns the flow whose replies go from one address and port to another.
+// FlowOfReply looks up a flow by the source and destination of its reply packets.
 func (c *Conn) FlowOfReply(protocol uint8, from, to netip.AddrPort) (flow Flow, err error) {
 	f := FamilyOf(from.Addr())
 	req := tupleAttr(ctaTupleReply, f, protocol, from, to, portAttrs(from, to))
@@ -177,7 +177,7 @@ func decodeFlow(f Family, b []byte) Flow {
 	return flow
 }
 
-// Two states of TCP flows.
+// The values of Flow.State for TCP that callers test for.
 const (
 	SYNSent     = "syn sent" // not answered yet
 	Established = "established"
@@ -188,7 +188,7 @@ func IsClosedState(state string) bool {
 	return state == "last ack" || state == "time wait" || state == "close"
 }
 
-// The states of stateless protocols such as UDP.
+// The values of Flow.State for protocols without connection state, such as UDP.
 const (
 	Unreplied = "unreplied"
 	Replied   = "replied"

@@ -15,14 +15,14 @@ import (
 // caller must read the current state.
 var ErrUnknownOutcome = errors.New("the kernel's answer was lost, so the batch may or may not have been applied")
 
-// ErrGenerationMismatch is the error number of an Error if the generation given to Batch.ExpectGeneration is out of
-// date.
+// ErrGenerationMismatch is the Errno of an Error if the ruleset no longer has the generation that was given to
+// Batch.ExpectGeneration.
 const ErrGenerationMismatch = unix.ERESTART
 
 // Error means that the kernel refused a batch. Nothing in the batch was applied. It unwraps to the error number.
 type Error struct {
 	Errno         unix.Errno
-	Index         int    // of the first failed message; -1 for the batch as a whole
+	Index         int    // position of the first failed message; -1 if the batch failed as a whole
 	Message       string // the operation of that message, such as "add elements to minato svc"
 	Reason        string // the kernel's explanation, if there is one
 	OtherFailures int    // number of other messages that failed
@@ -50,7 +50,7 @@ func IsUnsupported(err error) bool {
 	return !isFileError && slices.Contains(unsupported, errno)
 }
 
-// newError decodes an error response (NETLINK_EXT_ACK). It contains the header of the failed message, and attributes.
+// newError decodes the kernel's error response m to batch b, and describes the message that failed.
 func newError(m Message, b *Batch) *Error {
 	e := &Error{Errno: m.errno, Index: int(m.seq) - 1, Message: "commit"} // messages count from 1; 0 is the batch itself
 	i := 0

@@ -60,7 +60,7 @@ const (
 	MetaMark          MetaKey = unix.NFT_META_MARK
 	MetaPriority      MetaKey = unix.NFT_META_PRIORITY
 	MetaEtherType     MetaKey = unix.NFT_META_PROTOCOL
-	MetaIIFKind       MetaKey = 26 // NFT_META_IIFKIND: bridge, veth, tun; hardware has no kind, which ends the rule
+	MetaIIFKind       MetaKey = 26 // such as "veth"; a physical NIC has no kind, so the rule does not match
 	MetaOIFKind       MetaKey = 27
 	InterfaceNameSize         = unix.IFNAMSIZ
 )
@@ -82,8 +82,8 @@ func InterfaceName(name string) []byte {
 	return b
 }
 
-// MatchMaxLengthName ends the rule unless an interface name starts with prefix and has the maximum of 15 characters. It
-// tests that the 15th byte, which is in R(3), is not zero.
+// MatchMaxLengthName matches interface names that start with prefix and are exactly 15 characters long, the maximum. It
+// checks the length by testing that the 15th byte is not zero.
 func MatchMaxLengthName(key MetaKey, prefix string) []Expr {
 	return []Expr{Meta(key, R(0)), Cmp(Equal, R(0), []byte(prefix)),
 		Bitwise(R(3), R(3), []byte{0, 0, 0xff, 0}, NativeU32(0)),
@@ -111,8 +111,8 @@ func Bitwise(src, dst Reg, mask, xor []byte) Expr {
 		u32(unix.NFTA_BITWISE_LEN, len(mask)), dataAttr(unix.NFTA_BITWISE_MASK, mask), dataAttr(unix.NFTA_BITWISE_XOR, xor))
 }
 
-// MatchBits tests bits of the word that load puts into R(0), by comparing the masked word with zero. With NotEqual, the
-// rule continues if any of the bits is set. With Equal, it continues if none is.
+// MatchBits tests the given bits of a 32-bit value, which load must put into R(0). With NotEqual, it matches if any of
+// the bits is set. With Equal, it matches if none is.
 func MatchBits(load Expr, bits uint32, op CmpOp) []Expr {
 	return []Expr{load, Bitwise(R(0), R(0), NativeU32(bits), NativeU32(0)), Cmp(op, R(0), NativeU32(0))}
 }
@@ -135,8 +135,8 @@ func verdictAttr(typ uint16, v Verdict) attrs {
 	return nested(typ, nested(unix.NFTA_DATA_VERDICT, u32(unix.NFTA_VERDICT_CODE, v.Code), chain))
 }
 
-// ReversePathCheck loads 1 if the route to the packet's source address uses the interface at which the packet arrived,
-// otherwise 0. Packets of duplicate address detection have no source address yet, and count as routed.
+// ReversePathCheck loads 1 if the route back to the packet's source uses the interface on which the packet arrived, and
+// 0 otherwise. IPv6 duplicate address detection has no source address, and always gets 1.
 func ReversePathCheck(dst Reg) Expr {
 	return newExpr("fib", u32(unix.NFTA_FIB_DREG, dst), u32(unix.NFTA_FIB_RESULT, unix.NFT_FIB_RESULT_OIF),
 		u32(unix.NFTA_FIB_FLAGS, unix.NFTA_FIB_F_SADDR|unix.NFTA_FIB_F_IIF|unix.NFTA_FIB_F_PRESENT))
@@ -177,8 +177,9 @@ func Hash(r Reg, length, n uint32) Expr {
 		u32(unix.NFTA_HASH_MODULUS, n), u32(unix.NFTA_HASH_SEED, seed))
 }
 
-// HashedRandom replaces Random on kernels without numgen. It loads a random word, and hashes it only to bring it below
-// n. The source port would not do as input, because a client with a fixed port would always get the same number.
+// HashedRandom is like Random, for kernels without the numgen expression. It loads 32 random bits, and reduces them to
+// a number below n with the hash expression. Hashing the source port instead would always give a client with a fixed
+// port the same number.
 func HashedRandom(n uint32, dst Reg) []Expr {
 	return []Expr{Meta(unix.NFT_META_PRANDOM, dst), newExpr("hash", u32(unix.NFTA_HASH_SREG, dst),
 		u32(unix.NFTA_HASH_DREG, dst), u32(unix.NFTA_HASH_LEN, 4), u32(unix.NFTA_HASH_MODULUS, n))}
@@ -187,7 +188,8 @@ func HashedRandom(n uint32, dst Reg) []Expr {
 // DynsetOp is an operation by which a rule changes a set.
 type DynsetOp uint32
 
-// The operations. Delete needs Linux 5.4. On a map it also requires a data register, which it does not read.
+// The operations on sets. DynsetDelete needs Linux 5.4. On a map, the kernel requires a data register even for
+// DynsetDelete, but ignores its value.
 const (
 	DynsetAdd    DynsetOp = unix.NFT_DYNSET_OP_ADD
 	DynsetUpdate DynsetOp = unix.NFT_DYNSET_OP_UPDATE

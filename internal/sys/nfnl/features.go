@@ -33,5 +33,5 @@ func (c *Conn) ProbeRule(f Family, rule ...Expr) error {
 	return c.Commit(b)
 }
 
-// LacksFIB reports whether DestinationType and ReversePathCheck are missing.
+// LacksFIB reports whether the kernel lacks the fib expression, which DestinationType and ReversePathCheck need.
 func (c *Conn) LacksFIB(f Family) bool { return c.LacksExpr(f, DestinationType(R(0))) }

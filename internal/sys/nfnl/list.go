@@ -113,7 +113,6 @@ func (c *Conn) Element(f Family, table, set string, key []byte) (e Element, ok b
 	return e, ok, wrapError(ignoreENOENT(err), "look up an element of %s %s", table, set)
 }
 
-// ignoreENOENT treats a missing object as a result, not as an error.
 func ignoreENOENT(err error) error {
 	if errors.Is(err, unix.ENOENT) {
 		return nil
@@ -144,9 +143,8 @@ func (c *Conn) Elements(f Family, table, set string, restart func(), yield func(
 	return wrapError(err, "list elements of %s %s", table, set)
 }
 
-// duplicateDetector holds the hashes of all elements in a dump, to detect that the dump is incomplete. If a set's hash
-// table grows between two messages, the order of its elements changes. The kernel resumes by position, so it omits some
-// elements and repeats as many others, without any error.
+// duplicateDetector detects an incomplete dump of a set by finding duplicates among the hashes of its elements. If the
+// kernel resizes the set during a dump, it silently skips some elements and repeats as many others.
 type duplicateDetector []uint64
 
 var hashSeed = maphash.MakeSeed()
@@ -157,7 +155,7 @@ func (d *duplicateDetector) add(e Element) {
 	h.Write(e.Key)
 	h.Write(e.KeyEnd)
 	if e.IntervalEnd {
-		h.WriteByte(1) // an interval may end at the key where the next one starts
+		h.WriteByte(1) // an interval's end is no duplicate of a start with the same key
 	}
 	*d = append(*d, h.Sum64())
 }

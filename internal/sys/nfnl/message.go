@@ -17,8 +17,8 @@ type Message struct {
 	Body   []byte // attributes
 
 	seq          uint32
-	endsResponse bool       // ends a response
-	errno        unix.Errno // only if last; 0: success
+	endsResponse bool
+	errno        unix.Errno // set only if endsResponse; 0 means success
 }
 
 // headerLen is the length of struct nlmsghdr and struct nfgenmsg, with which every message starts.
@@ -56,7 +56,6 @@ func decodeMessages(b []byte) iter.Seq[Message] {
 	}
 }
 
-// align4 rounds a length up to a multiple of 4.
 func align4(n int) int { return (n + 3) &^ 3 }
 
 func encodeMessage(typ, flags uint16, seq uint32, f Family, body attrs) attrs {
@@ -66,6 +65,7 @@ func encodeMessage(typ, flags uint16, seq uint32, f Family, body attrs) attrs {
 	binary.NativeEndian.PutUint16(b[6:], flags|unix.NLM_F_REQUEST)
 	binary.NativeEndian.PutUint32(b[8:], seq)
 	b[16] = byte(f)
-	binary.BigEndian.PutUint16(b[18:], unix.NFNL_SUBSYS_NFTABLES) // read only where a batch begins and ends
+	// the kernel reads this only in BATCH_BEGIN and BATCH_END
+	binary.BigEndian.PutUint16(b[18:], unix.NFNL_SUBSYS_NFTABLES)
 	return append(b, body...)
 }

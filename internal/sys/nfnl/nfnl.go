@@ -36,7 +36,7 @@ const (
 	Inet   Family = unix.NFPROTO_INET
 	IPv4   Family = unix.NFPROTO_IPV4
 	IPv6   Family = unix.NFPROTO_IPV6
-	Netdev Family = unix.NFPROTO_NETDEV // its chains belong to one link
+	Netdev Family = unix.NFPROTO_NETDEV // for chains that are attached to one interface
 )
 
 // FamilyOf returns the family of an address.
@@ -74,7 +74,7 @@ type Table struct {
 	Family  Family
 	Name    string
 	Comment string
-	Dormant bool // its chains see no packets; only when read from the kernel
+	Dormant bool // the table is disabled; set only when read from the kernel
 }
 
 // Hook is a point in the packet path where a base chain can be attached.
@@ -98,8 +98,8 @@ const (
 	PriorityFilter int32 = 0
 	PrioritySNAT   int32 = 100
 
-	// PriorityServices is the priority at which minato applies DNAT for Services. It is just before iptables, because in a
-	// tie the chain that was registered last would win.
+	// PriorityServices is the priority at which minato applies DNAT for Services, just before iptables does. At equal
+	// priority, the chain that was registered last would run first.
 	PriorityServices = PriorityDNAT - 1
 )
 
@@ -111,8 +111,8 @@ type Chain struct {
 	Type       string
 	Hook       Hook
 	Priority   int32
-	Device     string // the link of a chain of family Netdev; only when written
-	PolicyDrop bool   // its policy is drop; only when read from the kernel
+	Device     string // the interface of a Netdev chain; not read back from the kernel
+	PolicyDrop bool   // the chain's policy is drop; set only when read from the kernel
 }
 
 // Rule is an nftables rule. The kernel assigns the Handle, which is needed to delete the rule.
@@ -182,7 +182,7 @@ type Set struct {
 // Element is one element of a set. In a map, it has Data, or a Verdict if the data type is TypeVerdict.
 type Element struct {
 	Key         []byte
-	KeyEnd      []byte // last key of each field's range, if the set is Concatenated
+	KeyEnd      []byte // in a Concatenated set, the upper bounds of the ranges that start at Key
 	Data        []byte
 	Verdict     *Verdict
 	CatchAll    bool   // matches if no other element does; has no Key

@@ -8,8 +8,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// RemoveTables passes commit a batch that deletes the IPv4, IPv6 and Netdev tables with this name. If there are none,
-// the batch is empty.
+// RemoveTables builds a batch that deletes the IPv4, IPv6 and Netdev tables with this name, and calls commit with it.
+// If there are no such tables, the batch is empty.
 func RemoveTables(ns netns.NS, name string, commit func(*Batch) error) error {
 	conn, err := Open(ns)
 	if err != nil {
