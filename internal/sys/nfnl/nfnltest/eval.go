@@ -18,12 +18,12 @@ type Packet struct {
 	Src, Dst netip.AddrPort
 	Protocol uint8
 	ICMPType uint8 // first byte of the ICMP or ICMPv6 header
-	// OriginalDst is the destination before translation, and marks the connection as translated. It is for postrouting.
+	// OriginalDst is the destination before DNAT. Set it to make a postrouting chain see a translated connection.
 	OriginalDst netip.AddrPort
-	In, Out     string // names of the links; In is eth0 by default for prerouting
+	In, Out     string // interface names; in prerouting, In defaults to eth0
 	Mark        uint32
 	DstIsLocal  bool // Dst is an address of the node
-	// Random returns the rules' random numbers, which must be below n; nil: always 0.
+	// Random supplies the random numbers for the rules, each below n. If it is nil, they are all 0.
 	Random func(n uint32) uint32
 	// UpdateSets lets rules change sets, as in the real kernel.
 	UpdateSets bool
@@ -252,7 +252,7 @@ func (m *evaluator) applyVerdict(v nfnl.Verdict) {
 	switch v.Code {
 	case nfnl.Drop:
 		m.result.Action = "drop"
-	case nfnl.Accept, nfnl.Return: // chains are never called with a jump, so return ends the evaluation
+	case nfnl.Accept, nfnl.Return: // only goto is supported, so return has no calling chain to go back to
 		m.result.Action = "accept"
 	case nfnl.Goto:
 		m.nextChain = v.Chain
@@ -286,8 +286,8 @@ func (m *evaluator) evalLookup(attr func(uint16) []byte) bool {
 	return true
 }
 
-// find looks up a key. In a set of intervals, it takes the interval with the highest start at or below the key, unless
-// that interval ends before the key.
+// find returns the element that matches a key. In a set of intervals, that is the start of the interval that contains
+// the key.
 func (s *set) find(key []byte) (best nfnl.Element, ok bool) {
 	if s.Flags&nfnl.Concatenated != 0 {
 		return s.findRanges(key)

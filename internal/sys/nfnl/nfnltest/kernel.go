@@ -34,8 +34,8 @@ type Kernel struct {
 	tables               map[nfnl.Family]map[string]*table
 	lastHandle           uint64
 	generation           uint32
-	commitChangedRuleset bool          // the current commit has changed something
-	flushedCatchAll      map[*set]bool // sets whose catch-all element the present commit has flushed
+	commitChangedRuleset bool
+	flushedCatchAll      map[*set]bool // sets whose catch-all element the current commit has flushed
 }
 
 // Fault is an injected error of a commit.
@@ -62,7 +62,7 @@ type chain struct {
 
 type set struct {
 	nfnl.Set
-	elements map[string]nfnl.Element // by key; the ends of intervals have keys of their own
+	elements map[string]nfnl.Element // by elementKey; an interval is two elements, its start and its end
 }
 
 // New makes an empty Kernel.
@@ -147,7 +147,6 @@ func (k *Kernel) copyTables() map[nfnl.Family]map[string]*table {
 	return all
 }
 
-// putAndMarkChanged sets m[key], and records that the current commit has changed the ruleset.
 func putAndMarkChanged[K comparable, V any](k *Kernel, m map[K]V, key K, v V) {
 	m[key] = v
 	k.commitChangedRuleset = true

@@ -128,8 +128,8 @@ func (k *Kernel) addRule(t *table, r nfnl.Rule, atEnd bool) unix.Errno {
 	return 0
 }
 
-// checkRule checks that the sets and chains of a rule exist. Like Linux before 6.5, it also requires that a lookup in a
-// map loads the data.
+// checkRule checks that the sets and chains of a rule exist. Like Linux before 6.5, it also rejects a map lookup that
+// has no destination register.
 func (t *table) checkRule(r nfnl.Rule) unix.Errno {
 	for _, e := range r.Exprs {
 		if to := verdictChain(verdictOf(e)); to != "" && t.chains[to] == nil {
@@ -201,7 +201,7 @@ func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
 				return errno
 			}
 		case e.CatchAll && k.flushedCatchAll[s]:
-			// Lose the element, as Linux before 6.5 does if the same batch has flushed the old catch-all element.
+			// Imitate a bug of Linux before 6.5: a catch-all element is lost if the same batch has flushed the old one.
 		case exists && !sameData(old, e), !exists && s.overlaps(e):
 			return unix.EEXIST
 		case verdictChain(e.Verdict) != "" && t.chains[e.Verdict.Chain] == nil:
@@ -217,8 +217,8 @@ func (k *Kernel) applyElements(t *table, s *set, m nfnl.Message) unix.Errno {
 	return 0
 }
 
-// overlaps reports whether a key could match both e and another element of a set of concatenated ranges. The real
-// kernel refuses most such elements. It accepts a range that encloses another one, but no code should rely on that.
+// overlaps reports whether e overlaps another element in a set of concatenated ranges. This is stricter than the real
+// kernel, which accepts a range that encloses another one; no code should rely on that.
 func (s *set) overlaps(e nfnl.Element) bool {
 	if s.Flags&nfnl.Concatenated == 0 {
 		return false
@@ -240,8 +240,8 @@ func (s *set) overlaps(e nfnl.Element) bool {
 	return false
 }
 
-// intervalsDisjoint reports whether the intervals of a set do not overlap: in the order of their keys, each start must
-// be followed by its own end. The real kernel refuses most overlapping intervals, but others corrupt the set.
+// intervalsDisjoint reports whether no two intervals of the set overlap. added holds the keys that the current message
+// has added. The real kernel refuses most overlaps, but some corrupt the set.
 func (s *set) intervalsDisjoint(added map[string]bool) bool {
 	if s.Flags&nfnl.Interval == 0 || s.Flags&nfnl.Concatenated != 0 {
 		return true
@@ -264,7 +264,7 @@ func (s *set) intervalsDisjoint(added map[string]bool) bool {
 		return 1
 	})
 
-	// Starts and ends must alternate. A newly added end must not close an interval that started in an earlier message.
+	// Starts and ends must alternate, and a new end must belong to a start from the same message.
 	for i, b := range bounds {
 		if b.IntervalEnd != (i%2 == 1) {
 			return false
@@ -287,7 +287,8 @@ func sameData(a, b nfnl.Element) bool {
 	return bytes.Equal(a.Data, b.Data)
 }
 
-// mustMatchSetType panics if an element does not fit its set. It checks the data only if add is true, since a deletion has none.
+// mustMatchSetType panics if an element's key or data has the wrong form for the set. Data is checked only if add is
+// true, because a deletion has none.
 func (s *set) mustMatchSetType(e nfnl.Element, add bool) {
 	bad := func(why string) { panic(fmt.Sprintf("nfnltest: element %x of set %s: %s", e.Key, s.Name, why)) }
 	if !e.CatchAll && len(e.Key) != int(s.KeyLen) {
