@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// DefaultIdleTimeout is conntrack's timeout for UDP flows that are not streams (nf_conntrack_udp_timeout). After that
-	// time the node chooses a new endpoint in any case.
+	// DefaultIdleTimeout matches conntrack's timeout for short UDP flows (nf_conntrack_udp_timeout). Keeping a session
+	// longer is useless, because the node then picks a new endpoint anyway.
 	DefaultIdleTimeout = 30 * time.Second
 	// DefaultMaxSessions limits the sockets of one port.
 	DefaultMaxSessions = 256
@@ -22,11 +22,11 @@ const (
 	MaxDatagramSize = 65535
 )
 
-// ErrNoTarget, if a DialFunc for UDP returns it, drops the datagram without a call to Config.OnError.
+// ErrNoTarget can be returned by a DialFunc for UDP, to drop the datagram without calling Config.OnError.
 var ErrNoTarget = errors.New("there is no address to forward to")
 
-// udpRelay forwards the datagrams of one port. It opens a socket for each client. That lets it tell the replies apart,
-// and gives each client its own conntrack flow, which keeps its endpoint.
+// udpRelay forwards the datagrams of one port. It opens a backend socket for each client, so that replies can be
+// matched to clients. Each client thus also has its own conntrack entry, and stays with one endpoint.
 type udpRelay struct {
 	forwarder *Forwarder
 	conn      net.PacketConn
@@ -144,7 +144,7 @@ func (r *udpRelay) forwardReplies(client netip.AddrPort, c *udpSession) {
 		idleSince := time.Unix(0, c.lastUsed.Load())
 		_ = c.SetReadDeadline(idleSince.Add(r.forwarder.cfg.IdleTimeout))
 
-		// closeAllSessions interrupts reads with a deadline, which the line above may have overwritten.
+		// Check for shutdown only now, because the line above may have replaced the deadline set by closeAllSessions.
 		if r.isClosed() {
 			return
 		}
@@ -218,7 +218,7 @@ func PipeDatagrams(ctx context.Context, a, b net.Conn) {
 			if err != nil {
 				return
 			}
-			_, _ = to.Write(buf[:n]) // any datagram may be lost; the other direction notices a broken connection
+			_, _ = to.Write(buf[:n]) // UDP may lose datagrams; a broken connection fails the next Read
 		}
 	}
 

@@ -25,7 +25,7 @@ type Stream interface {
 
 // Config configures a Forwarder.
 type Config struct {
-	// OnError reports that a port has lost a client, for example because too many files are open.
+	// OnError is called when a port fails to serve a client, for example because too many files are open.
 	OnError func(port net.Addr, err error)
 	// IdleTimeout is the time without a datagram after which a UDP session closes. The default is DefaultIdleTimeout.
 	IdleTimeout time.Duration
@@ -36,8 +36,8 @@ type Config struct {
 	HalfCloseTimeout time.Duration
 }
 
-// UntrustedHalfCloseTimeout is the HalfCloseTimeout for untrusted clients, which could otherwise hold a limited slot
-// forever.
+// UntrustedHalfCloseTimeout is the HalfCloseTimeout for untrusted clients. Without it, they could use up a connection
+// limit with half-closed connections.
 const UntrustedHalfCloseTimeout = time.Minute
 
 // Forwarder serves any number of ports.
@@ -116,13 +116,12 @@ func Pipe(ctx context.Context, a, b Stream, halfCloseTimeout time.Duration) {
 	both.Wait()
 }
 
-// copyOneDirection copies one direction of a connection, while another copyOneDirection copies the opposite one. The direction that ends
-// first sets a read deadline for the other, which then ends once it has been idle for halfCloseTimeout. An error closes
-// both connections, so that neither side waits for the other.
+// copyOneDirection copies until from ends, and then half-closes to. From then on, the opposite direction may be idle
+// for at most halfCloseTimeout. After an error, it closes both connections.
 func copyOneDirection(to, from Stream, halfCloseTimeout time.Duration) {
 	n, err := io.Copy(to, from)
 
-	// A timeout means that the opposite direction has ended. Extend the deadline as long as data still flows here.
+	// A read deadline is set only after the opposite direction has ended. Keep extending it while data still flows.
 	for n > 0 && errors.Is(err, os.ErrDeadlineExceeded) {
 		_ = from.SetReadDeadline(time.Now().Add(halfCloseTimeout))
 		n, err = io.Copy(to, from)
