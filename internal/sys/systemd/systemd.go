@@ -52,8 +52,8 @@ func StartScope(ctx context.Context, name, description string, pids []int) error
 		newProperty("TasksMax", uint64(math.MaxUint64)),
 	}
 	return withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
-		// Ask systemd to keep the scope running after an OOM kill. Older versions refuse OOMPolicy for a scope, but never
-		// stop it for that reason, so retry without.
+		// Keep the scope running if one of its processes is OOM-killed. Older systemd versions reject OOMPolicy for scopes,
+		// but keep them running anyway, so retry without it.
 		if startTransientUnit(ctx, conn, name, append(properties, newProperty("OOMPolicy", "continue"))) == nil {
 			return nil
 		}
@@ -61,23 +61,23 @@ func StartScope(ctx context.Context, name, description string, pids []int) error
 	})
 }
 
-// ShutdownUnit is a service without a process. systemd runs its script when the service stops, and so at shutdown.
-// The network stays up until the script has ended.
+// ShutdownUnit is a systemd service that exists only to run a script when it is stopped, which happens at shutdown. The
+// network stays up until the script has ended.
 type ShutdownUnit struct {
 	Name, Description string
 	Script            string // for /bin/sh
 	Timeout           time.Duration
-	RequiredMounts    []string // stay mounted until the script has ended
-	PIDs              []int    // their units are stopped only after the script
+	RequiredMounts    []string // paths that stay mounted until the script has ended
+	PIDs              []int    // processes whose units keep running until the script has ended
 }
 
 // Start creates the service. No unit of its name may exist.
 func (u ShutdownUnit) Start(ctx context.Context) error {
 	return withDBusConn(ctx, func(ctx context.Context, conn *dbus.Conn) error {
-		// At shutdown, units stop in reverse order. "After" therefore keeps these units running until the script has ended.
+		// systemd stops units in the reverse of their start order, so the units in "After" outlive the script.
 		after := []string{"network.target", "network-online.target", "nss-lookup.target", "remote-fs.target", "dbus.service"}
 		for _, pid := range u.PIDs {
-			// An error means that the process has ended.
+			// Skip processes that have exited, for which the lookup fails.
 			if unit, err := conn.GetUnitNameByPID(ctx, uint32(pid)); err == nil && !slices.Contains(after, unit) {
 				after = append(after, unit)
 			}
@@ -94,7 +94,7 @@ func (u ShutdownUnit) Start(ctx context.Context) error {
 			dbus.PropAfter(after...),
 			dbus.PropRequiresMountsFor(u.RequiredMounts...),
 			newProperty("TimeoutStopUSec", uint64(u.Timeout.Microseconds())),
-			newProperty("IgnoreOnIsolate", true), // a switch to another target, such as `init 3`, is no shutdown
+			newProperty("IgnoreOnIsolate", true), // do not run the script when the target changes, as with `init 3`
 		})
 	})
 }
@@ -158,7 +158,7 @@ func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches fu
 	pid, _ := unit["MainPID"].(uint32)
 	s := serviceProcess{mainPID: int(pid)}
 	if commands, _ := unit["ExecStart"].([][]any); len(commands) > 0 { // D-Bus decodes a struct as a list of its fields
-		s.argv, _ = commands[0][1].([]string) // field 1 of the first command
+		s.argv, _ = commands[0][1].([]string) // the second field is argv
 	}
 
 	if state := unit["ActiveState"]; (state != "active" && state != "activating") || !matches(s) {
@@ -170,7 +170,8 @@ func stopServiceIf(ctx context.Context, conn *dbus.Conn, name string, matches fu
 	return true, nil
 }
 
-// jobModeImmediate lets a job run at once. Otherwise it could wait for the caller's own unit, which waits for the caller.
+// jobModeImmediate makes systemd run a job without waiting for other units. Otherwise the job could wait for the
+// caller's own unit, which would be a deadlock.
 const jobModeImmediate = "ignore-dependencies"
 
 // startTransientUnit creates a unit that systemd forgets as soon as it has ended, even after a failure.
