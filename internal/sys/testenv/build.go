@@ -18,8 +18,8 @@ func Build(file, pkg string, flags ...string) error {
 	return TrackSources(pkg)
 }
 
-// BuildOnce is like [Build], for a binary that several tests share. The first call of path builds it. TestMain must
-// call remove.
+// BuildOnce is like [Build], for a binary that several tests share. The returned path function builds the binary on its
+// first call. TestMain must call remove at the end.
 func BuildOnce(pkg string, flags ...string) (path func() (string, error), remove func()) {
 	var dir string
 	path = sync.OnceValues(func() (file string, err error) {

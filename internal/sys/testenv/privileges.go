@@ -17,7 +17,8 @@ func RequirePrivileges(t testing.TB) {
 	t.Helper()
 	RequireRoot(t)
 	if !IsPrivileged() {
-		SkipUnsupported(t, "root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN; run `make test` on the host, or with docker --privileged")
+		SkipUnsupported(t,
+			"root lacks CAP_SYS_ADMIN or CAP_NET_ADMIN; run `make test` on the host, or with docker --privileged")
 	}
 }
 
@@ -32,11 +33,12 @@ func RequireContainers(t testing.TB) {
 // IsPrivileged reports whether [RequirePrivileges] would let a test run.
 func IsPrivileged() bool { return os.Geteuid() == 0 && probeCapabilities() == nil }
 
-// probeCapabilities really uses the capabilities, because seccomp or AppArmor may deny what they would allow.
+// probeCapabilities starts a process in new namespaces. Reading the capability bits is not enough, because seccomp or
+// AppArmor may still deny the operations.
 var probeCapabilities = sync.OnceValue(func() error {
 	cmd := exec.Command("/bin/sh", "-c", ":")
 	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Unshareflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS, // with the latter, Go also calls mount
+		Unshareflags: unix.CLONE_NEWNET | unix.CLONE_NEWNS, // CLONE_NEWNS also makes Go call mount
 		AmbientCaps:  []uintptr{unix.CAP_NET_ADMIN},
 	}
 	return cmd.Run()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// SkipPrefix begins the message of every skip of this package. test/tally lists what follows it.
+// SkipPrefix starts every skip message of this package, so that test/tally can list the reasons for skipped tests.
 const SkipPrefix = "left out: "
 
 // SkipUnsupported skips a test that this machine cannot run, or fails it in CI. The reason should end with the fix.
@@ -39,7 +39,8 @@ func RequireBinary(t testing.TB, name string) string {
 	return path
 }
 
-// RequireEnv returns an environment variable that a target of make sets. A plain `go test` skips the test, also in CI.
+// RequireEnv returns an environment variable that the given make target sets. If the variable is empty, it skips the
+// test, even in CI.
 func RequireEnv(t testing.TB, name, target string) string {
 	t.Helper()
 	value := os.Getenv(name)
@@ -49,8 +50,7 @@ func RequireEnv(t testing.TB, name, target string) string {
 	return value
 }
 
-// SkipUnlessSelected keeps a test out of a plain `go test ./...`. It runs only if -run or -bench selects it, as the
-// target of make does.
+// SkipUnlessSelected skips a heavy test unless -run or -bench is given. target names the make target that runs it.
 func SkipUnlessSelected(t testing.TB, target string) {
 	t.Helper()
 	if flag.Lookup("test.run").Value.String() == "" && flag.Lookup("test.bench").Value.String() == "" {
@@ -66,7 +66,8 @@ func SkipIfShort(t testing.TB) {
 	}
 }
 
-// Stride returns the distance between the points at which a test interrupts something: 1, or 7 under -short.
+// Stride is for tests that interrupt an operation at every possible step. It returns 1, or 7 under -short, so that only
+// every seventh step is tried.
 func Stride() int {
 	if testing.Short() {
 		return 7
