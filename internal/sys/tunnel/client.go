@@ -22,7 +22,7 @@ type Client struct {
 	Transport http.RoundTripper // authenticates, and speaks HTTP/1.1
 }
 
-// responseTimeout is longer than the server's timeout for connecting to a backend.
+// responseTimeout must be longer than the server's timeout for connecting to a backend.
 const responseTimeout = 30 * time.Second
 
 // Ports lists the ports of a Service.
@@ -51,7 +51,7 @@ func (c Client) Dial(ctx context.Context, t Target) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 
-	// Keep the underlying connection, because the body of the response has no deadlines.
+	// Capture the underlying connection, because deadlines cannot be set on a response body.
 	var conn net.Conn
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { conn = i.Conn }})
 
@@ -79,7 +79,7 @@ func (c Client) post(ctx context.Context, t Target, q url.Values, h http.Header,
 
 	target.RawQuery = q.Encode()
 	res, err := c.send(ctx, http.MethodPost, target, h)
-	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // the API's process is being replaced
+	if errors.Is(err, io.EOF) || neterr.IsReset(err) { // the API server may be restarting, so retry once
 		res, err = c.send(ctx, http.MethodPost, target, h)
 	}
 	if err != nil || res.StatusCode == want {
@@ -112,8 +112,8 @@ func (c Client) send(ctx context.Context, method string, at *url.URL, h http.Hea
 	return res, nil
 }
 
-// lacksSubresource reports whether discovery shows that the API has no Subresource. The status code cannot tell,
-// because RBAC refuses unknown resources too.
+// lacksSubresource asks API discovery whether the cluster lacks services/connect. A failed request does not show that,
+// because RBAC answers 403 for unknown resources too.
 func (c Client) lacksSubresource(ctx context.Context) bool {
 	res, err := c.send(ctx, http.MethodGet, c.API.JoinPath("api/v1"), http.Header{})
 	if err != nil {

@@ -12,10 +12,10 @@ import (
 	"minato/internal/sys/portforward"
 )
 
-// upgradedConn is an upgraded connection. It is a portforward.Stream.
+// upgradedConn is a tunnel's connection after the HTTP upgrade. It implements portforward.Stream.
 type upgradedConn struct {
 	net.Conn
-	reader io.Reader // reads Conn, after the bytes that HTTP has buffered
+	reader io.Reader // returns the bytes that net/http has buffered, then reads Conn
 }
 
 func (s upgradedConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
@@ -28,12 +28,12 @@ func (s upgradedConn) socket() net.Conn {
 	return s.Conn
 }
 
-// Close closes the socket without TLS's close_notify alert, because the peer would take an aborted connection for a
-// finished one.
+// Close closes the TCP socket directly. Closing TLS would send close_notify, and the peer would mistake an aborted
+// connection for a complete one.
 func (s upgradedConn) Close() error { return s.socket().Close() }
 
-// CloseWrite half-closes the connection. It prefers TLS's close_notify alert, which passes every proxy. It falls back
-// to TCP, because TLS gives up on the alert if the peer reads slowly.
+// CloseWrite half-closes the connection. It first tries TLS close_notify, which works through any proxy. Sending that
+// times out if the peer reads slowly, so it falls back to a TCP half-close.
 func (s upgradedConn) CloseWrite() error {
 	for _, c := range []net.Conn{s.Conn, s.socket()} {
 		if c, ok := c.(interface{ CloseWrite() error }); ok && c.CloseWrite() == nil {
@@ -50,7 +50,7 @@ func (s upgradedConn) SetLinger(seconds int) error {
 	return errors.ErrUnsupported
 }
 
-// lengthPrefixSize is the size of the length before a datagram.
+// lengthPrefixSize is the size of the length field that precedes each datagram.
 const lengthPrefixSize = 2
 
 // datagramConn carries UDP datagrams over a stream, one for each Read and Write.
@@ -85,7 +85,7 @@ func (d datagramConn) Write(p []byte) (int, error) {
 	frame := binary.BigEndian.AppendUint16(nil, uint16(len(p)))
 	frame = append(frame, p...)
 	if _, err := d.upgradedConn.Write(frame); err != nil {
-		d.Close() // a part of the datagram may be sent
+		d.Close() // the stream is unusable after a partial datagram
 		return 0, err
 	}
 	return len(p), nil

@@ -16,13 +16,13 @@ import (
 
 // ServiceDialer connects the Server to Services. Its methods are called concurrently.
 type ServiceDialer interface {
-	// Ports ignores the port and the protocol of the Target.
+	// Ports lists the ports of the Target's Service. It ignores Target.Port and Target.Protocol.
 	Ports(Target) ([]Port, error)
-	// Dial returns a portforward.Stream for TCP.
+	// Dial connects to the Target. For TCP, the result must be a portforward.Stream.
 	Dial(context.Context, Target) (net.Conn, error)
 }
 
-// The limits of open connections. They leave the API room for its other clients, and no namespace can use them up.
+// These limits keep tunnels from using up the API server's connections, and one namespace from using all tunnels.
 const (
 	maxConnections             = 1024
 	maxConnectionsPerNamespace = 256
@@ -40,7 +40,7 @@ var (
 			"close some", maxConnectionsPerNamespace, maxConnections)
 )
 
-// Server answers the requests that the API has authorized.
+// Server is the API server's end of the tunnels. The caller must authorize each request first.
 type Server struct {
 	Services ServiceDialer
 
@@ -88,7 +88,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	// A write error needs no check here, because the copying below then fails too.
 	fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgradeProtocol)
 
-	// The connection outlives ctx by shutdownGracePeriod.
+	// When ctx is canceled, keep the connection open for another shutdownGracePeriod.
 	open, end := context.WithCancel(context.WithoutCancel(ctx))
 	defer end()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(shutdownGracePeriod, end) })()
@@ -122,5 +122,6 @@ func (s *Server) adjustConnCount(namespace string, change int) bool {
 	return true
 }
 
-// MaxUDPClients is how many clients of one UDP port a command should serve, to leave room for others in the namespace.
+// MaxUDPClients is how many UDP clients one forwarded port should serve. Each client needs its own tunnel, and tunnels
+// are limited per namespace.
 const MaxUDPClients = maxConnectionsPerNamespace / 8

@@ -11,7 +11,7 @@ import (
 	"net/netip"
 )
 
-// Subresource is the name in RBAC and in discovery.
+// Subresource is the name of the tunnel endpoint in RBAC rules and in API discovery.
 const Subresource = "services/connect"
 
 // upgradeProtocol is the name of the protocol in the header Upgrade.
@@ -22,7 +22,7 @@ type Target struct {
 	Namespace, Service string
 	Port               uint16 // of the Service
 	Protocol           string // tcp or udp
-	Node               string // optional: enter at the NodePort of this node
+	Node               string // optional: connect through the NodePort on this node
 }
 
 // Port is a port of a Service.
@@ -31,7 +31,7 @@ type Port struct {
 	Port     uint16         `json:"port"`
 	Protocol string         `json:"protocol"`
 	Scheme   string         `json:"scheme"`            // for a URL
-	Address  netip.AddrPort `json:"address,omitzero"`  // where a connection would enter now
+	Address  netip.AddrPort `json:"address,omitzero"`  // the address that a tunnel would dial now
 	Problem  string         `json:"problem,omitempty"` // why there is no Address
 }
 
