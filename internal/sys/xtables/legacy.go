@@ -50,8 +50,7 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 		}
 		defer unix.Close(s.fd)
 
-		// Look first without the lock, and stop if nothing needs to change. A concurrent change can make this read fail; the
-		// read below then repeats it.
+		// Read without the lock first, and stop if nothing needs to change. If this read fails, retry below with the lock.
 		t := &Table{Name: name, IPv6: ipv6}
 		if s.readTable(t) == nil && !edit(t) {
 			return nil
@@ -80,15 +79,15 @@ func Edit(ns netns.NS, ipv6 bool, name string, edit func(*Table) (changed bool))
 	return nil
 }
 
-// tableExists reports whether a table exists in the thread's namespace. It reads /proc, because any request for the
-// table would create it.
+// tableExists reports whether a table exists in the thread's namespace. It reads /proc, because asking the kernel for
+// the table directly would create it.
 func tableExists(ipv6 bool, name string) (bool, error) {
 	file := "/proc/thread-self/net/ip_tables_names"
 	if ipv6 {
 		file = "/proc/thread-self/net/ip6_tables_names"
 	}
 	names, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) { // the kernel has not loaded the interface
+	if errors.Is(err, fs.ErrNotExist) { // the iptables module is not loaded
 		return false, nil
 	}
 	return slices.Contains(strings.Fields(string(names)), name), err
@@ -126,8 +125,8 @@ func (t *Table) newRequest() []byte {
 	return b
 }
 
-// newListRequest returns a request that consists of the table's name, number, four bytes of padding, and size bytes for
-// a list. list is that last part of request.
+// newListRequest allocates a request whose header has the table's name and the given number, followed by size bytes of
+// payload. list is the payload part of request.
 func (t *Table) newListRequest(number uint32, size int) (request, list []byte) {
 	request = append(byteOrder.AppendUint32(t.newRequest(), number), make([]byte, 4+size)...)
 	return request, request[len(request)-size:]
@@ -184,7 +183,7 @@ func (s socket) replaceTable(t *Table) error {
 	// The new table starts with zero counters. Add the old values to the rules that were kept.
 	request, counters := t.newListRequest(h.Entries, counterSize*len(rules))
 	for i, r := range rules {
-		if r.originalPosition > 0 { // the position in the old table, from 1; a new rule has 0
+		if r.originalPosition > 0 { // the rule was in the old table
 			copy(counters[counterSize*i:], oldCounters[counterSize*(r.originalPosition-1):counterSize*r.originalPosition])
 		}
 	}

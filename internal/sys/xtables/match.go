@@ -25,8 +25,8 @@ type Match struct {
 	Info     []byte
 }
 
-// Expr returns the match as iptables-nft writes it. Every version of iptables can list this form. That matters, because
-// one unknown expression makes iptables refuse the whole table.
+// Expr returns the match in the encoding that iptables-nft uses. A native nftables expression would be risky: iptables
+// refuses a whole table if it does not know one expression in it.
 func (m Match) Expr() nfnl.Expr { return nfnl.XTablesMatch(m.Name, m.Revision, m.Info) }
 
 // The conntrack state bits for MatchState.
@@ -55,7 +55,7 @@ func MatchMark(bits uint32) Match {
 // MatchTCPPort is `-m tcp --dport PORT` (struct xt_tcp). Its rule must have the protocol TCP.
 func MatchTCPPort(port uint16) Match {
 	info := make([]byte, 16)
-	for i, p := range []uint16{0, 0xffff, port, port} { // the ranges of source and destination
+	for i, p := range []uint16{0, 0xffff, port, port} { // any source port, and exactly this destination port
 		byteOrder.PutUint16(info[2*i:], p)
 	}
 	return Match{"tcp", 0, info}

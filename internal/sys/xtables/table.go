@@ -35,10 +35,10 @@ type Rule struct {
 	JumpTarget string // the chain to which the rule leads; empty if it has another target
 
 	entry            []byte // struct ipt_entry, with matches and target
-	originalPosition int    // the position among the entries that were read, from 1; 0 for a new rule
+	originalPosition int    // position in the table that was read, starting at 1; 0 for a new rule
 }
 
-// The parts of an entry.
+// Constants of the kernel's binary format for rules.
 const (
 	extensionHeaderSize = 32 // size of the header of a match or a target: its size, name and revision
 	errorTarget         = "ERROR"
@@ -47,7 +47,8 @@ const (
 	verdictReturn       = -5 // XT_RETURN
 )
 
-// entryLayout has the offsets of the fields of an ipt_entry. The field next_offset directly follows target_offset.
+// entryLayout describes the kernel's struct ipt_entry or ip6t_entry: where its fields proto and target_offset are, and
+// how long it is without matches. The field next_offset directly follows target_offset.
 type entryLayout struct{ protocolOffset, targetFieldOffset, fixedSize int }
 
 func (t *Table) entryLayout() entryLayout {
@@ -81,7 +82,7 @@ func (t *Table) HasDropPolicy(c *Chain) bool {
 	return v == verdictDrop
 }
 
-// AcceptRule returns a rule that accepts packets of a protocol, or with 0 of all protocols, if the match holds.
+// AcceptRule returns a rule that accepts the packets that have the given protocol and match m. Protocol 0 means any.
 func (t *Table) AcceptRule(protocol uint8, m Match) Rule {
 	return t.newRule(protocol, &m, "", encodeVerdict(verdictAccept))
 }
@@ -101,7 +102,7 @@ func (t *Table) RuleHasMatch(r Rule, m Match) bool {
 
 func encodeVerdict(v int32) []byte { return byteOrder.AppendUint32(nil, uint32(v)) }
 
-// appendTo encodes a match, or a target, which has the same form.
+// appendTo appends the binary form of the match to b. Targets have the same form, so it encodes those too.
 func (m Match) appendTo(b []byte) []byte {
 	x := make([]byte, extensionHeaderSize+(len(m.Info)+7)&^7) // Info is padded to a multiple of 8 bytes
 	byteOrder.PutUint16(x, uint16(len(x)))
@@ -129,7 +130,8 @@ func (t *Table) newRule(protocol uint8, m *Match, target string, info []byte) Ru
 	return Rule{entry: e}
 }
 
-// chainHeader returns the entry that starts a user-defined chain. With the name errorTarget, the entry ends the table.
+// chainHeader returns the entry that starts a user-defined chain. The entry that ends a table has the same form, with
+// the name "ERROR".
 func (t *Table) chainHeader(name string) Rule {
 	info := make([]byte, 30)
 	copy(info, name)
@@ -154,7 +156,7 @@ func (t *Table) ruleVerdict(r Rule) (v int32, standard bool) {
 	return 0, false
 }
 
-// tableLayout says where the built-in chains start and end among the entries.
+// tableLayout holds the size of a table, and the offsets of its built-in chains.
 type tableLayout struct {
 	Valid       uint32
 	Entries     uint32
@@ -165,11 +167,11 @@ type tableLayout struct {
 // decode fills the table from the kernel's flat list of entries. The kernel has checked their sizes.
 func (t *Table) decode(h tableLayout, entries []byte) error {
 	chainsByOffset := map[int]*Chain{} // user-defined chains, by the offset of their first rule
-	jumpOffsets := map[int]int{}       // jump offsets, by the index of the rule
+	jumpOffsets := map[int]int{}       // where each rule jumps to, by the rule's position
 	var c *Chain
 	for offset := 0; offset < len(entries); {
 		t.entryCount++
-		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().targetFieldOffset+2:])) // adds the entry's next_offset
+		next := offset + int(byteOrder.Uint16(entries[offset+t.entryLayout().targetFieldOffset+2:]))
 		r := Rule{entry: entries[offset:next], originalPosition: t.entryCount}
 		// A built-in chain has no header entry. It starts at the offset of its hook.
 		for i, name := range builtinChains {
@@ -179,7 +181,7 @@ func (t *Table) decode(h tableLayout, entries []byte) error {
 			}
 		}
 
-		// A jump to the next entry is a rule without a target, which only counts packets.
+		// Record the destination of a jump. A rule without a target is encoded as a jump to the next entry, so skip those.
 		if v, standard := t.ruleVerdict(r); standard && v >= 0 && int(v) != next {
 			jumpOffsets[r.originalPosition] = int(v)
 		}
@@ -219,7 +221,7 @@ func (t *Table) decode(h tableLayout, entries []byte) error {
 	return nil
 }
 
-// encode is the reverse of decode. rules has the rule of each entry.
+// encode converts the table to the kernel's flat list of entries. It also returns the Rule behind each entry.
 func (t *Table) encode() (h tableLayout, entries []byte, rules []Rule, err error) {
 	chainOffsets := map[string]uint32{}
 	add := func(added ...Rule) {
@@ -229,7 +231,7 @@ func (t *Table) encode() (h tableLayout, entries []byte, rules []Rule, err error
 		}
 	}
 
-	// Put all entries in order. h.Size is the offset of the next one. Only user-defined chains (hook 0) have a header.
+	// List all entries in order, and record where each chain starts. Only user-defined chains have a header entry.
 	for _, c := range t.Chains {
 		if c.hookNumber == 0 {
 			add(t.chainHeader(c.Name))
