@@ -11,8 +11,6 @@ import (
 	"minato/internal/model"
 )
 
-// The methods in this file map names and addresses to the objects that own them.
-
 // ServiceFQDN returns the fully qualified name of a Service, without its final dot.
 func (w *World) ServiceFQDN(n model.ServiceName) string {
 	return n.Name + "." + n.Namespace + ".svc." + w.Zone.Domain

@@ -10,7 +10,7 @@ import (
 type BGPRouting struct {
 	Entries  []EntryNode    `json:"entries"`
 	Excluded []ExcludedNode `json:"notBy,omitempty"`
-	// OnLAN is true if the traced node also announces the address on the LAN (layer 2).
+	// OnLAN is true if the trace follows the layer 2 announcement (ARP or NDP) of the address instead of a BGP route.
 	OnLAN bool `json:"onLAN,omitempty"`
 }
 

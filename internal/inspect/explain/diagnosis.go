@@ -21,9 +21,8 @@ func (r *Result) SetDiagnosis(d model.Finding) {
 	r.Fix = d.Fix
 }
 
-// SetRootCause records the root cause of the verdict that was just set. Use it when the verdict's reason is only a
-// symptom. Only the first root cause is kept. If cause has no code or object, those of the verdict stay. If it has no
-// text or fix, Finalize supplies them.
+// SetRootCause records the root cause of the verdict that was just set, for a verdict whose reason is only a symptom.
+// Only the first root cause is kept. Empty fields of cause are filled in from the verdict, here or in Finalize.
 func (r *Result) SetRootCause(cause model.Finding) {
 	if r.Cause == "" && r.Fix == "" {
 		cause.Code = cmp.Or(cause.Code, r.Code)
@@ -61,8 +60,8 @@ func (r *Result) Fails() bool { return r.Verdict != "" && r.Verdict != Delivered
 // Only the first one is kept.
 func (r *Result) RecordUnknown(unknown model.Finding) { r.Unknown = cmp.Or(r.Unknown, unknown) }
 
-// ClearUnknown forgets the missing fact in r.Unknown, after a probe has established the verdict. If the verdict is
-// "delivered", the fact remains in Doubt, because it may explain a failure that the probe found.
+// ClearUnknown clears r.Unknown once a probe has shown the real verdict. If the verdict is "delivered", the text stays
+// in r.Doubt, because the missing fact may explain why some probes failed.
 func (r *Result) ClearUnknown() {
 	if r.Fix == r.Unknown.Fix {
 		r.Fix = ""
@@ -77,7 +76,7 @@ func (r *Result) ClearUnknown() {
 // the first advice added after the verdict was set. Every result passes through Finalize, so it also redacts
 // credentials.
 func (r *Result) Finalize() {
-	// A missing fact is a doubt too, and its text replaces that of any other doubt.
+	// Report a missing fact as the doubt, in place of any other.
 	r.AddDoubtWithoutAdvice(r.Unknown)
 	r.Doubt = cmp.Or(r.Unknown.Text, r.Doubt)
 	r.Certain = r.Doubt == ""
@@ -97,7 +96,8 @@ func (r *Result) Finalize() {
 	r.redactCredentials()
 }
 
-// redactCredentials redacts every text that may quote a URL. Target keeps the real URL, because the probe requests it.
+// redactCredentials removes passwords from every text that may quote a URL. It skips r.Target, because a probe needs
+// the real URL.
 func (r *Result) redactCredentials() {
 	r.To = redact.URL(r.To)
 	r.Notes = redact.Texts(r.Notes)

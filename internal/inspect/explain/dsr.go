@@ -9,7 +9,7 @@ import (
 // DSR describes how a node distributes the connections to a Service port that uses direct server return.
 type DSR struct {
 	Shares         []NodeShare    `json:"shares,omitempty"`
-	Excluded       []ExcludedNode `json:"notBy,omitempty"`    // nodes with usable endpoints, but without a share
+	Excluded       []ExcludedNode `json:"notBy,omitempty"`    // nodes that have endpoints but get no connections
 	FallbackReason string         `json:"fallback,omitempty"` // why the node falls back to the ordinary Local policy
 }
 

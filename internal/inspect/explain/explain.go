@@ -32,8 +32,8 @@ import (
 type Query struct {
 	To        string // name:port, address:port, URL, name, svc/NAME, svc/NAMESPACE/NAME
 	From      string // pod/NAMESPACE/NAME, node/NAME, lan, an address; empty: any pod in Namespace
-	Protocol  string // tcp, udp, sctp; empty: tcp, or udp if the port has only that
-	Namespace string // used for svc/NAME, and for the pod if From is empty; empty: default
+	Protocol  string // tcp, udp or sctp; if empty, tcp, or udp for a UDP-only port
+	Namespace string // the namespace of svc/NAME and of the default client pod; "default" if empty
 }
 
 // ErrInvalidQuery is wrapped by every error of trace.Explain. It means that the query cannot be parsed, or that its

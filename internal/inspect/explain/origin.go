@@ -131,7 +131,7 @@ type Destination struct {
 	ProtocolGuessed bool           // the user gave no protocol
 	URL             *url.URL       // an HTTP or WebSocket URL; otherwise nil
 	Ingress         *model.Ingress // the Ingress that URL was derived from; may be nil
-	Gateway         *model.Gateway // receives the connection, whatever the name resolves to; may be nil
+	Gateway         *model.Gateway // if set, the connection goes to this Gateway, regardless of DNS
 	Route           *model.Route   // the route that URL was derived from; may be nil
 }
 

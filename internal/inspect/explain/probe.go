@@ -8,12 +8,12 @@ import (
 	"minato/internal/model"
 )
 
-// Probe records real connections from the client. Package liveprobe opens them and corrects the Result.
+// Probe holds the outcome of the real connections that --probe opens from the client. Package liveprobe fills it in.
 type Probe struct {
 	From            string      `json:"from,omitempty"` // where the connections started
 	Steps           []ProbeStep `json:"steps,omitempty"`
 	UntriedBackends int         `json:"untried,omitempty"` // number of backends that were not probed individually
-	// CalculatedVerdict and CalculatedReason are set if the probe has changed the verdict.
+	// CalculatedVerdict and CalculatedReason keep explain's prediction if the probe has overruled it.
 	CalculatedVerdict Verdict `json:"calculated,omitempty"`
 	CalculatedReason  string  `json:"calculatedReason,omitempty"`
 	Error             string  `json:"error,omitempty"` // why the probe could not run
@@ -49,17 +49,18 @@ type ClientTarget struct {
 	DNSServers        []netip.Addr // the cluster's DNS servers, if the client should use them
 	// GatewayAddr is the address of the Gateway named in the query. It overrides the address that Name resolves to.
 	GatewayAddr netip.Addr
-	// GatewayQueryPrefix is prepended to a URL to form a query for that Gateway. It is empty without a Gateway.
+	// GatewayQueryPrefix is "gateway/NAMESPACE/NAME=" if the query names a Gateway, and otherwise empty.
 	GatewayQueryPrefix string
 	LastHop            Hop      // the hop to the backend; its Protocol is empty if unknown
 	RedirectURL        *url.URL // where the proxy redirects the request; nil if it does not
-	// HTTPProxy is the proxy to which the client pod's environment sends an in-cluster request. The password is removed.
+	// HTTPProxy is set if the client pod's http_proxy variables send this in-cluster request to a proxy. It holds that
+	// proxy's URL, without credentials.
 	HTTPProxy  *url.URL
 	IsInstance bool // the cluster was started by `minato up`, so it has no kube-proxy and no cloud provider
 	H2C        bool // the port that the client connects to is declared for gRPC or HTTP/2 without TLS
 	// SignInLoop is set if the proxy redirects clients to a sign-in page that itself requires signing in.
 	SignInLoop model.Finding
-	// Forbidden is set if the rule's source ranges may cause a 403 response.
+	// Forbidden explains a 403 response that the Ingress's source IP allowlist or denylist may cause.
 	Forbidden model.Finding
 	// TLSRedirectIngress returns the Ingress that redirects the plain HTTP form of the URL to HTTPS, or "" if none does.
 	// The field may be nil.
@@ -71,8 +72,8 @@ type ClientTarget struct {
 	IsKnownHost func(host string) bool
 }
 
-// RedirectDestination returns the Query.To that follows a redirect to location. A redirect to the same host stays on
-// the same Gateway.
+// RedirectDestination returns the value of Query.To for following a redirect to location. A redirect to the same host
+// stays on the same Gateway.
 func (t ClientTarget) RedirectDestination(location *url.URL) string {
 	if location.Hostname() == t.URL.Hostname() {
 		return t.GatewayQueryPrefix + location.String()

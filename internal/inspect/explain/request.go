@@ -10,7 +10,7 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Fault is the kind of a failure above TCP.
+// Fault classifies a request that fails although its TCP connection is established.
 type Fault string
 
 // The faults.
@@ -21,7 +21,7 @@ const (
 	FaultHTTPProxy   Fault = "httpProxy"   // the client's HTTP proxy does not forward the request
 )
 
-// Code returns the default finding code for the fault. The empty fault means that only a probe saw the failure.
+// Code returns the default finding code for the fault. An empty Fault gives model.ProbeFailed.
 func (f Fault) Code() model.Code {
 	return map[Fault]model.Code{
 		FaultProtocol:    model.BackendProtocol,
@@ -32,8 +32,7 @@ func (f Fault) Code() model.Code {
 	}[f]
 }
 
-// FailRequest records that the connection is established but the request fails. The fix of cause becomes the first
-// advice.
+// FailRequest records that the connection is established but the request fails. cause.Fix is put first in the advice.
 func (r *Result) FailRequest(fault Fault, reason string, cause model.Finding) {
 	r.Refuse(fault.Code(), "%s", reason)
 	r.Fault = fault
@@ -44,7 +43,7 @@ func (r *Result) FailRequest(fault Fault, reason string, cause model.Finding) {
 	}
 }
 
-// AppProtocol is the protocol that one side of a hop sends or expects at the start of a connection.
+// AppProtocol is the protocol that a client or proxy sends, or that a server expects, at the start of a connection.
 type AppProtocol string
 
 // The application protocols.
@@ -79,11 +78,11 @@ type Hop struct {
 	Protocol  AppProtocol
 	Object    string // the Ingress or the route that configures the sender
 	Uncertain bool   // the sender may have settings that explain does not read
-	TLSAdvice string // how to enable TLS to the backend, if Object needs a non-standard setting for it
+	TLSAdvice string // overrides the usual advice on how to enable TLS to the backend
 }
 
-// MismatchFinding returns a finding that target expects a different protocol than the hop sends. evidence says how that
-// is known, and may be empty.
+// MismatchFinding returns a finding that the server named by target expects a protocol other than the one that h sends.
+// evidence, such as "the pod's probe uses HTTPS", may be empty.
 func (h Hop) MismatchFinding(target string, expects AppProtocol, certain bool, evidence string) model.Finding {
 	sender := [...]string{"the client", "the client", "the Ingress proxy", "the Gateway"}[h.Sender]
 	verb := "expects"

@@ -33,7 +33,8 @@ func (v Verdict) ExitCode() int {
 	return 0
 }
 
-// ExitUncertain is the exit code for a doubtful finding, and with --strict for an answer that is not certain.
+// ExitUncertain is the exit code if explain finds a likely but unproven problem. With --strict, it is also used for any
+// result that is not certain.
 const ExitUncertain = 6
 
 // ExitCode returns the exit code of `minato explain`.
@@ -75,7 +76,7 @@ type Result struct {
 	DSR *DSR `json:"directServerReturn,omitempty"`
 	// NetworkPolicies is nil if no policy selects the client or the backend.
 	NetworkPolicies *PolicyReport `json:"networkPolicies,omitempty"`
-	// Doubt says why the real connection may differ from the verdict, or does so for some backends.
+	// Doubt says why the real connection may not behave as the verdict says, for all backends or for some.
 	Doubt string `json:"doubt,omitempty"`
 	// Unknown is set if the Doubt is caused by a missing fact, such as an object that was not read.
 	Unknown model.Finding `json:"-"`
@@ -84,11 +85,11 @@ type Result struct {
 	NotChecked model.Findings `json:"notChecked,omitempty"`
 	Verdict    Verdict        `json:"verdict"`
 	Reason     string         `json:"reason,omitempty"` // why the connection is not delivered, or what is unusual about it
-	// Fault is set for a failure above TCP: the connection arrives, and the request fails.
+	// Fault is set if the connection is established but the request fails.
 	Fault Fault `json:"fault,omitempty"`
 	// Redirects lists the URLs to which the client is redirected, in order.
 	Redirects []string `json:"redirects,omitempty"`
-	// Code classifies the Cause. Object is the object at fault, and is only set where a caller needs it.
+	// Code classifies the Cause. Object is the Kubernetes object at fault, and may be empty.
 	Code   model.Code      `json:"code,omitempty"`
 	Object model.ObjectRef `json:"-"`
 	// Cause is the root cause of a failure or of the Doubt, in one short sentence. It equals Reason or Doubt if that
@@ -97,8 +98,8 @@ type Result struct {
 	// Fix is the change that most likely removes the Cause.
 	Fix    string   `json:"cure,omitempty"`
 	Advice []string `json:"advice,omitempty"` // changes that would help
-	// AdviceFromOtherPods is the subset of Advice derived from other pods and Services. The sockets that a probe reads do
-	// not provide this information.
+	// AdviceFromOtherPods holds the entries of Advice that are based on other pods and Services. A probe cannot derive
+	// these from the failing pod's sockets.
 	AdviceFromOtherPods []string `json:"-"`
 
 	adviceCountAtVerdict int // the length of Advice when the verdict was set
@@ -110,9 +111,10 @@ type Lookup struct {
 	Resolver   string       `json:"resolver,omitempty"` // the resolver and its search path, in words
 	Steps      []LookupStep `json:"steps"`              // in the order of the search path; the last one gave the answer
 	CNAME      string       `json:"cname,omitempty"`
-	AnsweredBy string       `json:"by,omitempty"` // the hosts file or a directive of the Corefile, if one has answered
+	AnsweredBy string       `json:"by,omitempty"` // the hosts file or a Corefile plugin, if one gave the answer
 	Addrs      []netip.Addr `json:"addresses,omitempty"`
-	// ExternalName is set if the answer depends on upstream servers that were not queried. It holds the name to query.
+	// ExternalName is set if the lookup ends at a name outside the cluster that explain did not resolve. It holds that
+	// name.
 	ExternalName string     `json:"-"`
 	DNSDown      bool       `json:"-"` // the cluster's DNS has no ready backend
 	Chosen       netip.Addr `json:"chosen,omitzero"`
@@ -148,7 +150,7 @@ type Backend struct {
 	Probability  float64        `json:"probability"`
 	Source       string         `json:"source"`          // the client address that the backend sees
 	SourceReason string         `json:"sourceWhy"`       // "unchanged", or why the address was replaced
-	Condition    string         `json:"condition"`       // of the endpoint
+	Condition    string         `json:"condition"`       // the endpoint's state, such as ready or terminating
 	Slice        string         `json:"slice,omitempty"` // name of its EndpointSlice
 	Verdict      Verdict        `json:"verdict"`         // outcome of connections to this backend
 	// OnwardPath says where the backend forwards connections, or why they get no answer.
@@ -212,7 +214,8 @@ func (r Result) Headline() string {
 
 // CalculatedHeadline is like Headline, but ignores Doubt and Unknown.
 func (r Result) CalculatedHeadline() string {
-	// If the router's choice of node matters, say so. Clearing BGP in this copy of r ends the recursion.
+	// Mention the node if the verdict depends on the router's choice. r is a copy, so clearing BGP only stops the
+	// recursion.
 	if r.DependsOnEntryNode() && !r.BGP.OnLAN && r.Probe == nil {
 		r.BGP = nil
 		return r.CalculatedHeadline() + ", if the router chooses " + r.Node
@@ -296,7 +299,7 @@ func (r *Result) FailIfNoBackendAnswers() {
 	}
 
 	connectsToItself := first.Addr.Addr() == r.From.Addr && r.From.Kind == FromPod
-	if !connectsToItself { // hairpin connections get separate advice
+	if !connectsToItself { // a pod that connects to itself has got its own advice
 		r.Advise("use addresses of pods or machines in EndpointSlice %s", first.Slice)
 	}
 }

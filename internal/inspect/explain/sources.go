@@ -17,7 +17,7 @@ var ErrNotVisible = errors.New("not visible from here")
 
 // NodeSource provides node state that is not available from the API.
 type NodeSource interface {
-	// KernelState reads a node's kernel state for one scope of a frontend and one client.
+	// KernelState reads a node's nftables rules and counters for a frontend, and the client's session affinity.
 	KernelState(node string, f Frontend, client netip.Addr) (KernelState, error)
 	// DSR returns a node's direct server return state for a frontend. It is zero if the node has no such rules.
 	DSR(node string, f Frontend) (DSR, error)
@@ -33,8 +33,8 @@ type NodeSource interface {
 	UnannouncedReason(node string, a netip.Addr) string
 	// Sessions returns the known BGP sessions of the given nodes. It may include sessions of other nodes.
 	Sessions(nodes []string) []Session
-	// EgressAddr returns the source address of the nodes' connections to an address outside the cluster. It returns an
-	// invalid address if that is the node's own.
+	// EgressAddr returns the source address that an external host sees if the nodes are behind NAT. It returns an invalid
+	// address if the host sees the node's own address.
 	EgressAddr(to netip.Addr) netip.Addr
 }
 
@@ -42,16 +42,16 @@ type NodeSource interface {
 type LANClient interface {
 	// Refuses reports whether the machine refuses connections to the address of a pod or Service.
 	Refuses(netip.Addr) (bool, error)
-	// NextHop returns the next hop of its route to an address, if there is one.
+	// NextHop returns the gateway of the machine's route to an address, if there is one.
 	NextHop(to netip.Addr) netip.Addr
-	// BlocksClient reports whether the machine drops connections from another machine to the nodes.
+	// BlocksClient reports whether this machine keeps another machine, client, from reaching the nodes.
 	BlocksClient(client, to netip.Addr) bool
-	// UsesHTTPProxy reports whether its environment sends a request to a proxy.
+	// UsesHTTPProxy reports whether the machine's http_proxy variables send a request to a proxy.
 	UsesHTTPProxy(to *url.URL) bool
 }
 
-// WorkloadSource provides evidence of why pods and addresses are missing, and the addresses that pods are configured to
-// call.
+// WorkloadSource provides Events, logs and settings of workloads. They explain why a pod is missing or not ready, and
+// which addresses it calls.
 type WorkloadSource interface {
 	// Warnings returns the warning Events that controllers have recorded for an object.
 	Warnings(kind string, name model.ObjectName) []string
@@ -61,7 +61,7 @@ type WorkloadSource interface {
 	NotReadyHints(*model.Pod) []string
 	// PlaceholderPods returns a placeholder pod for each workload in the namespace that has no pods.
 	PlaceholderPods(namespace string) []model.Pod
-	// Callers returns the workloads in a namespace whose configuration contains addresses. "" means all namespaces.
+	// Callers returns the workloads of a namespace whose settings contain addresses to call. "" means all namespaces.
 	Callers(namespace string) []facts.Caller
 }
 
@@ -101,7 +101,7 @@ type Frontend struct {
 	NodePort bool
 }
 
-// KernelState is the kernel's state of a frontend for one client, with the connection counters.
+// KernelState holds a node's nftables rules and counters for one frontend, and the session affinity of one client.
 type KernelState struct {
 	nftables.ObservedFrontend
 	Pin     AffinityPin             `json:"Pin"` // its Backend is invalid if there is no affinity
@@ -122,5 +122,5 @@ type Counters struct {
 // AffinityPin is the backend to which session affinity binds a client.
 type AffinityPin struct {
 	Backend netip.AddrPort `json:"backend"`
-	TTL     time.Duration  `json:"left"` // until it expires, if the client does not return; nanoseconds in JSON
+	TTL     time.Duration  `json:"left"` // time until the affinity expires; nanoseconds in JSON
 }

@@ -11,7 +11,8 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// World is the input of an explanation. Snapshot is required. Names is required if the query contains a name.
+// World holds everything that explain knows about a cluster. Snapshot is required. Names is required if the query
+// contains a DNS name.
 type World struct {
 	Snapshot *model.Snapshot
 	Pods     PodSource // may be nil; then only pods that are backends are known
@@ -32,19 +33,20 @@ type World struct {
 	VisibleNamespaces []string
 	// NodesUnreadable is true if the account cannot read Nodes. Their labels decide which nodes advertise an address.
 	NodesUnreadable bool
-	// AgentsAnnounce is true if Nodes can tell whether a load balancer address matches an interface of its node.
+	// AgentsAnnounce is true if minato's agents announce the load balancer IPs. They then report through Nodes if an IP
+	// fits no interface of its node.
 	AgentsAnnounce bool
-	// UnreadReason says why an object may exist although it was not read. For manifests, it only covers Namespaces. It may
-	// be nil.
+	// UnreadReason says why an object that is not in the snapshot may exist anyway, or returns "". For manifests, it
+	// answers only for Namespaces. It may be nil.
 	UnreadReason func(model.ObjectRef) (why string)
-	// Assumptions holds what was assumed about Gateways and routes while reading them.
+	// Assumptions holds the guesses that were needed to read Gateways and routes, such as a Gateway that is not visible.
 	Assumptions map[model.ObjectRef]facts.Assumption
 
 	Names          NameResolver
 	Zone           dns.Zone          // the cluster's DNS zone; its Domain defaults to cluster.local
 	DNSService     model.ServiceName // Service of the cluster's DNS
 	LocalDNS       bool              // every node answers queries to the DNS Service locally
-	NodeSearchPath []string          // search path of the nodes' resolv.conf, which pods append to the cluster's
+	NodeSearchPath []string          // the search domains in the nodes' resolv.conf, which pods inherit
 	Corefile       Corefile
 	// ResolveUpstream resolves an external name through the cluster's DNS, as a pod would. If it returns neither an
 	// address nor an error, the name does not exist. If the field is nil, no external name exists.
@@ -82,7 +84,8 @@ type World struct {
 	IsInstance bool
 	// FlannelVXLAN is the set of nodes known to reach pods on other nodes through Flannel's VXLAN tunnel.
 	FlannelVXLAN map[string]bool
-	// CalicoTunnels holds each node's tunnel addresses, most likely first. Traffic within a subnet may bypass the tunnels.
+	// CalicoTunnels holds the addresses of each node's Calico tunnels, the most likely source address first. Traffic
+	// within a subnet may bypass the tunnels.
 	CalicoTunnels map[string][]netip.Addr
 }
 
@@ -94,7 +97,8 @@ func (w *World) SetPolicyEngine(e *netpol.EngineState) {
 	w.PoliciesEnforced = e != nil && e.Mode == netpol.Enforce
 }
 
-// MasqueradesAll reports whether the proxy of the nodes also masquerades the connections of pods to ClusterIPs.
+// MasqueradesAll reports whether the service proxy has masqueradeAll set, so that it also SNATs pods that use
+// ClusterIPs.
 func (w *World) MasqueradesAll() bool {
 	return w.ProxySettings != nil && w.ProxySettings.MasqueradeAll != nil && *w.ProxySettings.MasqueradeAll
 }
@@ -107,13 +111,14 @@ type NameResolver interface {
 
 // Corefile represents the configuration of the cluster's DNS. The zero value means the default configuration.
 type Corefile struct {
-	// Resolve applies the directives to a client's query. cluster resolves the names of Services and pods.
+	// Resolve answers a client's query as the Corefile's plugins would. It calls cluster for the names of Services and
+	// pods.
 	Resolve     func(cluster func(string) dns.Resolution, name string, client netip.Addr) dns.Resolution
 	Unsupported []string // parts that minato cannot evaluate
 }
 
-// PodSource reads pods and related objects from the API. After a failed request its methods return nothing, and the
-// creator of the World reports the error.
+// PodSource reads pods and related objects from the API. Its methods return no errors: after a failed request they
+// return nothing, and whoever created the World must report the failure.
 type PodSource interface {
 	Pod(namespace, name string) (model.Pod, bool)
 	PodByIP(netip.Addr) (model.Pod, bool) // ignores hostNetwork pods
@@ -123,7 +128,7 @@ type PodSource interface {
 	// read.
 	SelectedPods(namespace, selector string) (pods []model.Pod, known bool)
 	PodsOnNode(node string) []model.Pod
-	// SliceOwners maps the EndpointSlices of a namespace to the Services that their labels name.
+	// SliceOwners maps the name of each EndpointSlice in a namespace to its kubernetes.io/service-name label.
 	SliceOwners(namespace string) map[string]string
 	NetworkPolicies(namespace string) []model.NetworkPolicy // "" means all namespaces
 	Webhooks(model.ServiceName) []facts.Webhook

@@ -15,10 +15,11 @@ import (
 	"minato/internal/model"
 )
 
-// AmendFunc adds to a result what the caller knows about objects that were not read. It may be nil.
+// AmendFunc adjusts a result with the caller's knowledge of objects that were not read, such as unrendered Helm charts.
+// It may be nil.
 type AmendFunc func(*explain.Result)
 
-// tracedCall is a configured call with its diagnosis.
+// tracedCall is a connection that a workload is configured to open, with the outcome of tracing it.
 type tracedCall struct {
 	*check.Call
 	finding         model.Finding
@@ -75,9 +76,9 @@ func settingKeyOf(c *check.Call) settingKey {
 	return key
 }
 
-// reportCallsOfSetting adds the findings for calls that share one setting. If all workloads fail in the same way, it reports
-// their ConfigMap once. If NetworkPolicies block only some workloads, these probably do not use the setting, so they
-// only get a note.
+// reportCallsOfSetting reports the failing calls of the workloads that share one setting. If all fail in the same way,
+// it reports their ConfigMap once. If NetworkPolicies block only some of the workloads, those probably never make the
+// call, so they get only a note.
 func reportCallsOfSetting(calls []tracedCall, report *check.Report) {
 	anyDelivered := slices.ContainsFunc(calls, func(call tracedCall) bool { return call.Verdict == explain.Delivered })
 	first := calls[0].finding

@@ -55,7 +55,7 @@ func (t tracer) traceWorkload(caller facts.Caller) (calls []tracedCall) {
 			reported[result.Code] = traced.finding.Code != "" || reported[result.Code]
 		}
 
-		// If the port is wrong and has a setting of its own, point at that setting instead of the host's.
+		// If the port is wrong and comes from a separate setting, such as DB_PORT, report that setting.
 		if (result.Code == model.PortMissing || result.Code == model.PortClosed) && call.PortSetting.Name != "" {
 			traced.SettingRef = call.PortSetting
 		}
@@ -108,14 +108,14 @@ func (t tracer) traceCall(from model.Pod, call facts.Call) (result explain.Resul
 		t.amendResult(&result)
 	}
 
-	// A setting that was only guessed to be an address counts if it leads into the cluster, or if it has a port and
-	// resembles an existing name.
+	// If the setting only looks like an address (call.Guessed), keep the call only with more evidence: it leads into the
+	// cluster, or it has a port and a name that resembles an existing one.
 	inCluster := result.Service != "" || len(result.Backends) > 0 || result.Code == model.DNSUnused
 	return result, !call.Guessed || inCluster || (result.Code == model.NameMistaken && call.Port != 0)
 }
 
-// isPlaceholderAddr reports whether an address would be assigned by the cluster, so that manifests cannot tell who owns
-// it.
+// isPlaceholderAddr reports whether explain reads manifests and a is an address that only a running cluster assigns.
+// The owner of such an address is unknown.
 func (t tracer) isPlaceholderAddr(a netip.Addr) bool {
 	s := t.ServiceByAddr(a)
 	if !t.FromManifests {
@@ -127,8 +127,8 @@ func (t tracer) isPlaceholderAddr(a netip.Addr) bool {
 	return s != nil && !slices.Contains(s.LoadBalancer.Addrs, a)
 }
 
-// diagnoseCall sets the finding and advice of a call if the caller's configuration may be at fault. A broken Service is
-// reported separately.
+// diagnoseCall sets the finding and advice of a call if the calling workload's configuration may be at fault. It
+// ignores faults of the target Service, which are reported for that Service.
 func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explain.Result) {
 	if result.Unknown.Text != "" || result.Code == "" {
 		return
@@ -143,20 +143,21 @@ func (t tracer) diagnoseCall(traced *tracedCall, call facts.Call, result *explai
 	switch result.Code {
 	case model.NameMissing, model.NameOutside, model.AddressUnused, model.NameOverridden:
 	case model.NameMistaken:
-		// A setting that holds the workload's own name is usually its identity, not a destination.
+		// A setting with the workload's own name usually tells the program who it is, and is never called.
 		first, _, _ := strings.Cut(call.Host, ".")
 		traced.isLikelyMistake = first != traced.Name
 	case model.DNSUnused, model.PortMissing, model.PolicyMismatch, model.NamespaceLabelMissing,
 		model.SourceDenied, model.SettingIgnored:
 		traced.isLikelyMistake = true
 	case model.PolicyBlocks, model.PolicyBlocksDNS:
-		// A workload's own address and external addresses are often only displayed, and never called.
+		// A workload often only displays its own address or an external one, for example in links, and never calls it.
 		traced.isLikelyMistake = !callsItself && !leavesCluster
 		if !result.Fails() {
 			return
 		}
-	case model.PortClosed, model.PortUndeclared: // pods need not declare the ports that their headless Service has
+	case model.PortClosed, model.PortUndeclared:
 		traced.isLikelyMistake = svc != nil || result.Fails()
+		// A headless Service may have ports that its pods do not declare. That is not the caller's mistake.
 		if svc != nil && hasBackendOnPort(svc, call.Port) {
 			return
 		}

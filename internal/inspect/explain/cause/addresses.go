@@ -76,7 +76,6 @@ func (c *Cluster) ServiceByAddr(a netip.Addr) *model.Service { return c.indexAdd
 // node.
 func (c *Cluster) FrontendAt(a netip.AddrPort, p model.Protocol) (s *model.Service, f model.Frontend, ok bool) {
 	index := c.indexAddresses()
-	// Try the exact address first. If there is no frontend and the address is a node's, try the NodePorts.
 	match, ok := index.frontends[frontendKey{a, p}]
 	if n := index.nodes[a.Addr()]; !ok && n != nil && n.ServesNodePortsAt(a.Addr()) {
 		match, ok = index.frontends[nodePortKey(a, p)]

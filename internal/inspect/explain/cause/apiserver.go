@@ -52,7 +52,7 @@ func (c *Cluster) APIServerOrigins() (origins []explain.Origin) {
 	}
 
 	if len(origins) == 0 {
-		// The API server runs outside the cluster. The default node is only used to choose a backend.
+		// The API server runs outside the cluster. The trace still needs some node to choose a backend.
 		add(explain.Origin{Kind: explain.FromNode, Node: defaultNode.Name})
 	}
 	return origins

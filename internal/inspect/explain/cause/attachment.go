@@ -20,8 +20,8 @@ func (c *Cluster) Conditions() Conditions { return Conditions{c.Gateways()} }
 // NoParentsReason and NoParentsAdvice are the cause and the advice for a route without parents.
 const NoParentsReason, NoParentsAdvice = "it has no parentRefs", "name a Gateway in spec.parentRefs"
 
-// IsMeshParent reports whether a parent is neither a Gateway nor a ListenerSet. Service meshes attach routes to
-// Services.
+// IsMeshParent reports whether a parentRef names something other than a Gateway or a ListenerSet. That is usually a
+// Service, to which a service mesh attaches routes.
 func IsMeshParent(p model.RouteParent) bool {
 	return p.Ref.Kind != "" && (p.Ref.Group != model.GatewayGroup ||
 		(p.Ref.Kind != model.KindGateway && p.Ref.Kind != model.KindListenerSet))
@@ -107,7 +107,7 @@ func (cs Conditions) missingGatewayAdvice(n model.ObjectName) []string {
 
 // IsThirdPartyListener reports whether a listener has a protocol that only another controller knows.
 func (cs Conditions) IsThirdPartyListener(g *model.Gateway, l *model.Listener) bool {
-	hasVendorProtocol := strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE" // Istio's has no domain prefix
+	hasVendorProtocol := strings.Contains(string(l.Protocol), "/") || l.Protocol == "HBONE" // HBONE is Istio's protocol
 	return !cs.IsManaged(g) && hasVendorProtocol
 }
 
@@ -128,8 +128,8 @@ func (cs Conditions) DiagnoseListener(g *model.Gateway, l *model.Listener) (reas
 	return fmt.Sprintf("%s is invalid: %s (%s)", l.Ref, c.Message, c.Reason), advice
 }
 
-// UnknownBackendReason explains why a backend cannot be checked although it may work. It returns "" for all other
-// backends. managed says whether minato serves the Gateway.
+// UnknownBackendReason says why explain cannot check a backendRef, for example because only a third-party controller
+// knows its kind. It returns "" if the backendRef can be checked. managed says whether minato serves the Gateway.
 func (cs Conditions) UnknownBackendReason(managed bool, b model.RouteBackend) string {
 	switch s := cs.Snapshot.Service(b.Service); {
 	case b.Problem.Is(model.BackendNotPermitted): // a missing ReferenceGrant is a certain failure
@@ -174,8 +174,8 @@ func (cs Conditions) DiagnoseBackend(r model.ObjectRef, b model.RouteBackend) (r
 	return b.Problem.Text, advice
 }
 
-// DiagnoseListenerConflict reports that an older route than r receives all connections of a TCP or UDP listener. The
-// reason is empty otherwise. r may be nil.
+// DiagnoseListenerConflict explains why route r gets no connections from a TCP or UDP listener: an older route gets
+// them all. The reason is empty if there is no such conflict. r may be nil.
 func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listener) (reason, advice string) {
 	winner := g.ForwardingRoute(l)
 	if r == nil || winner.Name == "" || winner == r.Ref || winner.Kind != r.Ref.Kind {
@@ -188,7 +188,7 @@ func DiagnoseListenerConflict(r *model.Route, g *model.Gateway, l *model.Listene
 // DiagnoseBackendPolicy explains why a BackendTLSPolicy is not accepted, or which of its references is unresolved. The
 // reason is empty if the policy is valid.
 func (cs Conditions) DiagnoseBackendPolicy(p *model.BackendTLSPolicy) (reason, field string, advice []string) {
-	// Report a false Accepted condition first, and otherwise a false ResolvedRefs. Generation 0 skips the age check.
+	// Passing generation 0 makes FindFalseCondition consider outdated conditions too.
 	c, isFalse := FindFalseCondition(p.Conditions, model.Accepted, 0)
 	reason, field = "is not accepted", "spec.validation"
 	if !isFalse {
@@ -219,8 +219,8 @@ func (cs Conditions) targetsUnknownPort(t model.PolicyTarget) bool {
 		!slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Name == t.Section })
 }
 
-// PolicyTargetsBackend reports whether a policy names the port of a backend, or a port that the backend's Service does
-// not have.
+// PolicyTargetsBackend reports whether a BackendTLSPolicy is meant for a backend. That includes a policy for the right
+// Service whose sectionName matches none of its ports.
 func (cs Conditions) PolicyTargetsBackend(p *model.BackendTLSPolicy, b model.RouteBackend) bool {
 	s := cs.Snapshot.Service(b.Service)
 	return s != nil && b.Kind == "Service" && slices.ContainsFunc(p.Targets, func(t model.PolicyTarget) bool {

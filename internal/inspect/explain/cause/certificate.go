@@ -38,7 +38,6 @@ func (in Ingresses) DiagnoseCertificate(host string, entry *table.TLSEntry, defa
 		return wrongHostFinding(entry.Secret, entry.Certificate, host)
 	case defaultCert != nil && (defaultCert.Covers(host) || IsIPAddress(host)):
 		return in.DiagnoseExpiry(defaultCert, "the default certificate")
-	// In the remaining cases no certificate covers the host, so find out why.
 	case (entry == nil || entry.Secret == "") && passthroughFix(ing) != "":
 		finding = model.Finding{Text: "TLS for " + host + " is not passed through to the backend", Fix: passthroughFix(ing)}
 	case entry == nil:

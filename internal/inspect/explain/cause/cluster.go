@@ -17,8 +17,8 @@ import (
 // snapshot.
 type Cluster struct {
 	*explain.World
-	// BulkMode is set when many queries run at once. It skips details that cost an API request or a search per query, such
-	// as the symptoms of pods, and does not resolve names outside the cluster.
+	// BulkMode is set when many queries run at once, as in `explain --all`. It skips costly details, such as the logs and
+	// Events of unready pods, and does not resolve names outside the cluster.
 	BulkMode bool
 
 	announcePlan                *announce.Plan
@@ -29,7 +29,7 @@ type Cluster struct {
 	backendsByAddr              map[netip.Addr]*model.Backend
 	podsByService               map[*model.Service]podSelection
 	endpoints                   map[*model.Service]Endpoints
-	searchedObjects             int // objects examined so far by searches for similar objects
+	searchedObjects             int // objects examined so far for "did you mean" suggestions
 }
 
 // New returns a Cluster for w. It fills in the default cluster domain, and replaces missing sources with no-ops.
@@ -52,7 +52,6 @@ func (c *Cluster) SelectedPods(s *model.Service) []model.Pod {
 	return c.selectPods(s).pods
 }
 
-// podSelection holds the pods that a Service selects.
 type podSelection struct {
 	pods       []model.Pod
 	byName     map[string]*model.Pod // by "namespace/name"
@@ -80,14 +79,14 @@ func (c *Cluster) SelectedPod(s *model.Service, name string) *model.Pod {
 	return c.selectPods(s).byName[name]
 }
 
-// maxSearchedObjects is the total budget of searches for similar objects. Without it, `explain --all` would scan all
-// objects once for every mistake.
+// maxSearchedObjects limits how many objects are examined in total for "did you mean" suggestions. Without it, `explain
+// --all` would scan all objects once for every mistake.
 const maxSearchedObjects = 200_000
 
-// ChargeSearchBudget records how many objects a search for similar objects has examined.
+// ChargeSearchBudget records that a search for a "did you mean" suggestion has examined some objects.
 func (c *Cluster) ChargeSearchBudget(objects int) { c.searchedObjects += objects }
 
-// SearchBudgetExhausted reports whether further searches for similar objects must be skipped.
+// SearchBudgetExhausted reports whether searches for "did you mean" suggestions have reached their limit.
 func (c *Cluster) SearchBudgetExhausted() bool { return c.searchedObjects > maxSearchedObjects }
 
 // AnnouncePlan returns the plan that says which nodes announce each address.
@@ -98,7 +97,7 @@ func (c *Cluster) AnnouncePlan() *announce.Plan {
 	return c.announcePlan
 }
 
-// RoutePlan returns the plan of a node's Ingress proxy.
+// RoutePlan returns the routing table of a node's Ingress proxy.
 func (c *Cluster) RoutePlan(node string) *route.Plan {
 	if c.routePlansByNode[node] == nil {
 		n := c.Snapshot.NodeByName(node)

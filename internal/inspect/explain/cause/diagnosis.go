@@ -55,14 +55,15 @@ func (d noBackendsCheck) reportCause(cause, fix string) {
 
 // run checks the possible causes in order: mismatched ports, unready endpoints, then the selector.
 func (d noBackendsCheck) run() {
-	if d.svc.GatewayUID != "" { // minato writes its endpoints
+	if d.svc.GatewayUID != "" { // a Gateway's Service, whose endpoints minato writes itself
 		d.result.Advise("%s", d.KubectlAdvice(
 			"`kubectl -n %s describe gateways` says whether the Gateway has a route and a ready "+
 				"proxy", d.svc.Name.Namespace))
 		return
 	}
 
-	// Filter the endpoints by one port attribute after another. The filter that removes the last one is the cause.
+	// Drop the endpoints whose port, name, protocol or IP family is wrong, one check at a time. The check that drops the
+	// last endpoint is the cause.
 	backends := slices.Collect(d.svc.AllBackends())
 	matching := slices.Clone(backends)
 	for _, c := range portMismatches(d.frontend) {
@@ -77,7 +78,8 @@ func (d noBackendsCheck) run() {
 	// Any endpoints that are left have the right port, so they must be unready.
 	switch {
 	case len(matching) > 0 && d.svc.Selector == "":
-		d.reportCauseAndFix("its endpoints are not ready", "; ", "change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
+		d.reportCauseAndFix("its endpoints are not ready", "; ",
+			"change `conditions` in EndpointSlice "+d.endpoints[matching[0]])
 	case len(matching) > 0:
 		d.reportUnreadyPods(d.SelectedPods(d.svc))
 		d.reportCauseAndFix("its pods are not ready", "; ", d.kubectlDescribeAdvice())
@@ -98,8 +100,8 @@ type portMismatch struct {
 	advice    mismatchAdvice
 }
 
-// mismatchAdvice describes the mismatch of endpoint b in the named EndpointSlice. The results are the arguments of
-// reportCauseAndFix.
+// mismatchAdvice says why endpoint b of an EndpointSlice does not match the Service's port, and how to fix that.
+// separator joins the cause and the fix into one sentence.
 type mismatchAdvice func(b *model.Backend, slice string) (cause, separator, fix string)
 
 // portMismatches returns the ways in which an endpoint can differ from frontend f, in the order in which users should
@@ -228,7 +230,6 @@ func formatPortNames(s *model.Service) string {
 	return strings.Join(slices.Sorted(maps.Keys(names)), ", ")
 }
 
-// diagnoseSelector finds out why the selector of the Service yields no endpoints.
 func (d noBackendsCheck) diagnoseSelector() {
 	var selected []model.Pod
 	known := false
@@ -249,7 +250,6 @@ func (d noBackendsCheck) diagnoseSelector() {
 		return
 	}
 
-	// No pod of this namespace matches. Look in other namespaces, and then for pods with similar labels.
 	if pods := d.Pods.PodsMatching(d.svc.Selector); len(pods) > 0 {
 		d.reportCause(fmt.Sprintf(
 			"selector %s matches no pod of namespace %s; %s in namespace %s would match, but a Service "+
@@ -336,8 +336,8 @@ func describeNearMisses(selector string, pods []model.Pod) []string {
 	return near
 }
 
-// nearMissLabel returns the label that a pod has in place of the one requirement that it does not meet. The result is
-// empty if the pod fails more than one requirement, or has no similar label.
+// nearMissLabel handles a pod that meets all requirements of a selector but one. It returns the label that the pod has
+// instead, such as "app=wbe" for "app=web". It returns "" if the pod misses more requirements, or has nothing similar.
 func nearMissLabel(requirements []string, labels map[string]string) string {
 	var missed string
 	for _, requirement := range requirements {
@@ -358,7 +358,6 @@ func nearMissLabel(requirements []string, labels map[string]string) string {
 		return missedKey + "=" + have
 	}
 
-	// Next, look for the right value under another key, or for a typo in both.
 	for _, other := range slices.Sorted(maps.Keys(labels)) {
 		if labels[other] == missedValue || (typo.IsSimilar(other, missedKey) && typo.IsSimilar(labels[other], missedValue)) {
 			return other + "=" + labels[other]

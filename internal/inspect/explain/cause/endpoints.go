@@ -20,7 +20,7 @@ func (c *Cluster) ServiceEndpoints(s *model.Service, r *explain.Result) Endpoint
 	}
 
 	endpoints = Endpoints{}
-	if c.BulkMode { // cache the map, so that only the first query for this Service gets the notes
+	if c.BulkMode { // later queries return early, so the notes appear only once
 		c.endpoints[s] = endpoints
 	}
 
@@ -66,7 +66,7 @@ func staleSliceReason(s *model.Service, sl *model.BackendSlice) string {
 	return ""
 }
 
-// DescribeBackend converts endpoint b, which is reached at address a, to its form in a result.
+// DescribeBackend converts endpoint b to an explain.Backend with the address a.
 func (e Endpoints) DescribeBackend(a netip.AddrPort, b *model.Backend) explain.Backend {
 	return explain.Backend{
 		Addr:      a,
@@ -78,7 +78,7 @@ func (e Endpoints) DescribeBackend(a netip.AddrPort, b *model.Backend) explain.B
 	}
 }
 
-// DescribeExcluded converts an unused endpoint to its form in a result.
+// DescribeExcluded converts an unused endpoint to an explain.ExcludedBackend.
 func (e Endpoints) DescribeExcluded(l model.ExcludedBackend) explain.ExcludedBackend {
 	return explain.ExcludedBackend{
 		Addr:   l.Backend.Addr,

@@ -12,7 +12,7 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Gateways finds the Gateways that a destination may mean.
+// Gateways looks up Gateways by host, address or Service.
 type Gateways struct {
 	*Cluster
 	API *model.GatewayAPI
@@ -42,7 +42,8 @@ func (gw Gateways) Addresses(g *model.Gateway) []string {
 	return addrs
 }
 
-// ProxyServiceAddrs returns the addresses that a Service gives to its Gateway.
+// ProxyServiceAddrs returns the addresses of a Gateway, given its Service: the ClusterIPs for an internal Gateway, and
+// otherwise the load balancer IPs.
 func ProxyServiceAddrs(s *model.Service) []netip.Addr {
 	if s.IsInternalGatewayService() {
 		return s.ClusterIPs
@@ -88,7 +89,7 @@ func (gw Gateways) ProxyService(g *model.Gateway) *model.Service {
 	return proxySvc
 }
 
-// filterServed returns the served Gateways for which keep returns true.
+// filterServed returns the Gateways that have Served set and for which keep returns true.
 func (gw Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*model.Gateway) {
 	for g := range gw.API.Gateways.Values() {
 		if g.Served && keep(g) {
@@ -98,12 +99,13 @@ func (gw Gateways) filterServed(keep func(*model.Gateway) bool) (gateways []*mod
 	return gateways
 }
 
-// ByProxyService returns the Gateways that a Service leads to. Some implementations have one Service for all.
+// ByProxyService returns the Gateways whose proxies are behind Service s. In some implementations, all Gateways share
+// one Service.
 func (gw Gateways) ByProxyService(s *model.Service) []*model.Gateway {
 	return gw.filterServed(func(g *model.Gateway) bool { return gw.isProxyServiceOf(s, g) })
 }
 
-// ByAddress returns the Gateways that have an address or a host name.
+// ByAddress returns the Gateways that have the given IP address or host name.
 func (gw Gateways) ByAddress(address string) []*model.Gateway {
 	return gw.filterServed(func(g *model.Gateway) bool { return slices.Contains(gw.Addresses(g), address) })
 }
@@ -142,11 +144,11 @@ func HasHost(r *model.Route, host string) bool {
 // Scores of MatchScore: how well a Gateway matches a destination. A higher score is a better match.
 const (
 	MatchNone         = iota
-	MatchAnyHost      // an attached route accepts every host on the port
-	MatchHostname     // a listener or a child route names the host
-	matchListenerPort // as MatchHostname, and a listener exists for the port
-	MatchRoute        // a route for the host is attached to that listener
-	matchRule         // a rule of that route matches
+	MatchAnyHost      // no hostname matches, but a route without hostnames is attached
+	MatchHostname     // the hostname of a listener or a route matches
+	matchListenerPort // in addition, a listener has the right port
+	MatchRoute        // in addition, a route for the host is attached to that listener
+	matchRule         // in addition, a rule of that route matches the request
 )
 
 // MatchScore rates how well a Gateway matches a destination. MatchNone is the lowest score.
@@ -207,7 +209,7 @@ func (gw Gateways) RankByMatch(gateways []*model.Gateway, to explain.Destination
 	return gateways
 }
 
-// ByHost returns the Gateways that the host of a destination may mean, the best first.
+// ByHost returns the Gateways that match the destination's host with at least minScore, the best match first.
 func (gw Gateways) ByHost(to explain.Destination, minScore int) []*model.Gateway {
 	if to.Name == "" || gw.API.Gateways.Len() == 0 {
 		return nil

@@ -49,7 +49,8 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 	}
 
 	switch {
-	// Rely on warning Events, unless the class is missing and minato runs here: minato also warns about missing classes.
+	// If a controller has recorded warning Events for the Ingress, show those. The exception is a missing class in a
+	// cluster with minato: the Events may then be minato's own, and the cases below say more.
 	case in.IngressClasses == nil || (len(advice) > 0 && (classExists || in.ProxyService.Name == "")):
 		return "no controller has given it an address", advice, false
 	case len(in.IngressClasses) == 0:
@@ -67,8 +68,8 @@ func (in Ingresses) DiagnoseUnclaimed(ing *model.Ingress) (reason string, advice
 		"its own Service has an address", cmp.Or(class.Controller, "of the default class"))}, false
 }
 
-// SingleClassSnapshot returns a snapshot without the Ingresses of other classes than the one that serves the
-// destination's URL. This is needed because each third-party controller sees only its own Ingresses.
+// SingleClassSnapshot returns a snapshot with only the Ingresses of the class that serves the destination's URL. A
+// third-party controller sees only its own class, so the rules of other classes must not match.
 func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot {
 	if !in.APIOnly || to.URL == nil {
 		return in.Snapshot
@@ -88,7 +89,7 @@ func (in Ingresses) SingleClassSnapshot(to explain.Destination) *model.Snapshot 
 
 	snapshot := in.Snapshot.Edit(func(e *model.Editor) {
 		for i := range in.Snapshot.Ingresses() {
-			// An Ingress with an address may serve another path through its own controller, so it stays.
+			// Keep other classes' Ingresses that have an address, because their controller may serve another path of the host.
 			served := to.Ingress == nil && len(i.Addrs)+len(i.Hostnames) > 0
 			if i.Class != target.Class && i.Class != "" && !served {
 				e.DeleteIngress(i.Name)
@@ -125,7 +126,8 @@ func (c *Cluster) FindServiceNamespace(service string) string {
 
 // SimilarBackendAdvice suggests Services with a name similar to that of a missing one. It returns "" if there are none.
 func (in Ingresses) SimilarBackendAdvice(name model.ServiceName, port model.Port) string {
-	// A name that differs by a typo wins at once. Otherwise collect names with shared words, preferably with the port.
+	// Return a name that differs by a typo at once. Otherwise suggest names that share words, such as "web" and "web-svc",
+	// and prefer Services that have the port.
 	var candidates, withPort []string
 	matchesPort := func(p model.Port) bool { return p.Port == port.Port || (port.Name != "" && p.Name == port.Name) }
 	for s := range in.Snapshot.ServicesInNamespace(name.Namespace) {
@@ -173,8 +175,8 @@ func passthroughFix(i *model.Ingress) string {
 		"the flag, the annotation ssl-passthrough of Ingress " + i.Name.String() + " has no effect"
 }
 
-// selectorPartByController recognizes the Services of well-known Ingress controllers. It maps a substring of an IngressClass's
-// spec.controller to a substring of the Service's selector.
+// selectorPartByController recognizes the Services of well-known Ingress controllers. If an IngressClass's
+// spec.controller contains a key, the selector of that controller's Service contains the value.
 var selectorPartByController = map[string]string{
 	"ingress-nginx": "=ingress-nginx",
 	"nginx.org":     "=nginx-ingress",
@@ -205,7 +207,7 @@ func SharesAddress(s *model.Service, i *model.Ingress) bool {
 		slices.ContainsFunc(s.LoadBalancerHosts, func(h string) bool { return slices.Contains(i.Hostnames, h) })
 }
 
-// IsProxyService reports whether the requests that a Service gets are routed by Ingresses.
+// IsProxyService reports whether the backends of a Service are Ingress proxies.
 func (in Ingresses) IsProxyService(s *model.Service) bool {
 	if s.Name == in.ProxyService || in.Snapshot.ClassOfService(s.Name) != "" {
 		return true
@@ -262,8 +264,8 @@ func (in Ingresses) AuthFailure(p *model.RoutePolicy) string {
 	return fmt.Sprintf("the server of auth-url has no ready endpoint; `minato explain %s` says why", name)
 }
 
-// ClassesServingHost returns the Ingress classes that have rules for the host of the destination's URL. The shared
-// address comes first, as "", followed by the classes with a dedicated address.
+// ClassesServingHost returns the IngressClasses that have rules for the host of the destination's URL. Classes without
+// their own load balancer address are listed together as "", which comes first.
 func (in Ingresses) ClassesServingHost(to explain.Destination) (classes []string) {
 	plan := in.RoutePlan("")
 	if to.URL == nil {
@@ -280,8 +282,7 @@ func (in Ingresses) ClassesServingHost(to explain.Destination) (classes []string
 	return classes
 }
 
-// DiagnoseUnrouted explains why no Ingress rule matches a request. The finding has no text if there is nothing to add
-// to the outcome in e.
+// DiagnoseUnrouted explains why no Ingress rule matches a request. The finding is empty if e already says enough.
 func (in Ingresses) DiagnoseUnrouted(plan *route.Plan, e route.Explanation, u *url.URL) (finding model.Finding) {
 	name := table.NormalizeHost(u.Host)
 	host := plan.Port(route.IngressPort(explain.UsesTLS(u))).Host(name)

@@ -57,8 +57,8 @@ func (lb LoadBalancers) allocationProblems() map[model.ServiceName]model.Finding
 	return lb.allocationProblemsByService
 }
 
-// IsAnnouncedExternally reports whether announcing an address is left to another load balancer, whose choice of node
-// cannot be computed.
+// IsAnnouncedExternally reports whether a load balancer other than minato is responsible for an address. If so, explain
+// cannot tell which node announces it.
 func IsAnnouncedExternally(a *announce.Announcement) bool {
 	return a.Reason == announce.NoPool || a.Reason == announce.OtherLoadBalancerActive ||
 		a.Reason == announce.OwnedByOtherLoadBalancer
@@ -68,7 +68,7 @@ func IsAnnouncedExternally(a *announce.Announcement) bool {
 // they can. certain is false if a route on the network could still make the address reachable.
 func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announcement) (reason string, advice []string,
 	certain bool) {
-	// An address is stranded if it was reachable until the machine moved to another network.
+	// stranded means that the address lies in a subnet that the nodes have left.
 	cause, fix, stranded := ipam.ExplainOutsideSubnet(lb.Snapshot.LoadBalancing, lb.FormerNetworks, a.Addr)
 	switch {
 	case stranded:
@@ -77,21 +77,20 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 		return lb.diagnoseUnannounced(s, a)
 	}
 
-	// The reason that the node reports already includes a fix.
 	if reported := lb.Nodes.UnannouncedReason(a.Node, a.Addr); reported != "" {
 		return reported, []string{"check the interfaces of " + a.Node + ", and those in the L2Advertisement"}, true
 	}
 	if cause != "" {
 		return cause, []string{fix}, false
 	}
-	// MetalLB announces here, and it skips nodes with the label exclude-from-external-load-balancers.
+	// No minato agent is known, so assume MetalLB. It skips nodes with the label exclude-from-external-load-balancers.
 	if lb.APIOnly && !lb.LocalDNS && !lb.Snapshot.AgentsKnown() && lb.Snapshot.NodeByName(a.Node).NoLoadBalancers {
 		return fmt.Sprintf("all nodes have the %s, so MetalLB does not announce %s", announce.ExcludedByLabel, a.Addr),
 			[]string{"remove the label from a node, or start MetalLB's speaker with --ignore-exclude-lb"}, false
 	}
 
-	// Guess the node's subnet only if no agent announces the address. An agent knows its node's interfaces, and would
-	// have reported a mismatch above.
+	// Guess whether the address is in the node's subnet. That is not needed if minato announces it, because the agent
+	// knows the real subnets and would have reported a mismatch above.
 	nodeAddr := lb.Snapshot.NodeByName(a.Node).Addr(false)
 	mustGuess := lb.APIOnly && !lb.FromManifests && !lb.AgentsAnnounce
 	if mustGuess && nodeAddr.IsValid() && a.Addr.Is4() &&
@@ -102,8 +101,8 @@ func (lb LoadBalancers) DiagnoseUnreachable(s *model.Service, a *announce.Announ
 	return "", nil, false
 }
 
-// DiagnoseSharedAddress explains why the node that announces a shared address cannot reach the pods of frontend f. It
-// returns the zero Finding if the node can, or if that is not known.
+// DiagnoseSharedAddress handles a load balancer IP that several Services share. It returns a finding if the node that
+// announces the IP is known to have no way to the pods of frontend f.
 func (lb LoadBalancers) DiagnoseSharedAddress(
 	s *model.Service, f model.Frontend, a *announce.Announcement,
 ) model.Finding {
@@ -113,8 +112,8 @@ func (lb LoadBalancers) DiagnoseSharedAddress(
 	return a.UnreachableOnLANFinding(s, f)
 }
 
-// IsDSRStateKnown reports whether we can tell if a Service's connections are forwarded to other nodes. With direct
-// server return, that is known only from the agents' heartbeats.
+// IsDSRStateKnown reports whether explain knows which nodes take part in direct server return for a Service. That needs
+// the agents' heartbeats. It is always true for a Service that does not use DSR.
 func (lb LoadBalancers) IsDSRStateKnown(s *model.Service) bool {
 	return !s.DSR || len(lb.Snapshot.Peers) > 0
 }
@@ -197,7 +196,6 @@ func (lb LoadBalancers) BGPRouting(a *announce.Announcement) *explain.BGPRouting
 	return routing
 }
 
-// sessionsByNodeAndPeer returns the known sessions by node and peer.
 func (lb LoadBalancers) sessionsByNodeAndPeer(entries []announce.BGPAdvertiser) map[[2]string]explain.Session {
 	var nodes []string
 	for _, e := range entries {

@@ -6,8 +6,8 @@ import (
 	"minato/internal/model"
 )
 
-// DiagnoseLiteralPattern reports a path that looks like a pattern but is matched literally. The finding is empty for
-// other paths. start is the part of the path before the pattern.
+// DiagnoseLiteralPattern reports a path such as "/api/*", which looks like a pattern but is compared literally. The
+// finding is empty for other paths. start is the part before the pattern, here "/api/".
 func DiagnoseLiteralPattern(
 	object model.ObjectRef, path string, t model.PathType,
 ) (finding model.Finding, start string) {

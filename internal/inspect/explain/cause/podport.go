@@ -18,11 +18,11 @@ type PortState struct {
 	doubtReason      string   // why connections may be refused
 	Listening        bool     // confirmed by the sockets or by a kubelet probe
 	alternativePorts []uint16 // ports on which the pod listens, or may listen, instead
-	Undeclared       bool     // the doubt is based only on the declared container ports
-	Unprobed         bool     // the doubt is based only on the port of the pod's probes
-	WeakDoubt        bool     // too weak for a finding: the probed port may be only for health checks
+	Undeclared       bool     // doubtReason is that no container declares the port
+	Unprobed         bool     // doubtReason is that the pod's probes use another port
+	WeakDoubt        bool     // the probes' port may be only for health checks, so report no finding
 	LoopbackOnly     bool     // a process listens on the port, but at another address, usually loopback
-	IPv4Only         bool     // set with LoopbackOnly if that address is IPv4 and the connection uses IPv6
+	IPv4Only         bool     // the process listens only on IPv4, and the client uses IPv6
 }
 
 // sortedAlternativePorts returns alternativePorts sorted and without duplicates.
@@ -55,7 +55,7 @@ func (c *Cluster) InspectPodPort(pod *model.Pod, addr netip.AddrPort, protocol m
 		return PortState{Listening: !c.FromManifests && pod.NotReadyReason == ""}
 	}
 
-	// A well-known image listens on its default port. The empty state means that nothing speaks against the port.
+	// Assume that a well-known image listens on its default port. An empty PortState means that the port is plausible.
 	if imagePort := defaultPortByImage[pod.StockImage]; imagePort != 0 && protocol == model.TCP && !c.FromManifests {
 		if imagePort == port || (imagePort == 80 && port == 443) {
 			return PortState{}
@@ -94,9 +94,9 @@ var healthPorts = []uint16{8081, 8181, 9090, 9091, 9440, 10254, 15020, 15021}
 // commonWebPorts are frequent application defaults, which people copy from one manifest to the next.
 var commonWebPorts = []uint16{80, 3000, 5000, 8000, 8080}
 
-// portStateFromProbes doubts a Service's target port if all probes of the pod use one other port that nothing else
-// refers to. Many pods have a separate port for health checks, so the doubt is weak unless the probes request "/" or
-// the pod declares no ports.
+// portStateFromProbes suspects a wrong targetPort if all of the pod's probes go to a different port, which neither the
+// pod nor the Service declares. Many pods have a separate port for health checks, so the doubt is weak unless the
+// probes request "/" or the pod declares no ports.
 func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state PortState) {
 	if s == nil || len(p.Probes) == 0 || len(p.Containers) == 0 || !slices.Contains(commonWebPorts, port) {
 		return state
@@ -111,7 +111,7 @@ func portStateFromProbes(s *model.Service, p *model.Pod, port uint16) (state Por
 		probesRootPath = probesRootPath && probe.Path == "/"
 	}
 
-	// A probed port is no reason for doubt if the pod declares it, the Service targets it, or it is a usual health port.
+	// The different port is expected if the pod declares it, the Service targets it, or it is a common health check port.
 	declared := slices.ContainsFunc(p.Ports, func(c model.Port) bool { return c.Port == probed })
 	if probed == port || declared || len(servicePortsForTarget(s, probed)) > 0 || slices.Contains(healthPorts, probed) {
 		return state
@@ -162,9 +162,9 @@ func portStateFromSockets(
 	return state
 }
 
-// PortCheck collects whether the backend pods of a connection listen on the target port.
+// PortCheck checks, pod by pod, whether the backends of a connection listen on the target port.
 type PortCheck struct {
-	Service          *model.Service // nil if the connection bypasses the Service's port translation
+	Service          *model.Service // nil if the client connects to the pods directly
 	RequestedService *model.Service // the Service whose name the client used; may be nil
 	Port             uint16
 	Protocol         model.Protocol
@@ -173,7 +173,7 @@ type PortCheck struct {
 	SuspectPods            []model.Pod // pods that refuse the connection, or may
 	FirstSuspect           PortState   // the state of SuspectPods[0]
 	healthyWorkloads       []string    // the owners of the pods that are not suspect
-	alternativeServicePort string      // describes a Service port that already targets the alternative port
+	alternativeServicePort string      // a Service port that leads to the port on which the pod does listen
 }
 
 // Add inspects one more backend pod, records the result, and returns it.
@@ -203,9 +203,9 @@ func (pc *PortCheck) Add(cluster *Cluster, p model.Pod, addr netip.AddrPort) Por
 	return state
 }
 
-// findAlternativeServicePort describes a Service port that already targets the only port on which pod p listens, or
-// returns "". It does so only if the failing Service port looks like an intended extra port. That is the case if its
-// port equals its targetPort, and the working Service port has another number.
+// findAlternativeServicePort looks for a Service port that leads to the only port on which pod p listens, and describes
+// it. It returns "" unless the failing Service port equals its targetPort. Such a port was probably added on purpose,
+// so the client may simply have chosen the wrong one.
 func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) string {
 	ports := pc.FirstSuspect.sortedAlternativePorts()
 	failingPorts := servicePortsForTarget(pc.Service, pc.Port)
@@ -225,7 +225,8 @@ func (pc *PortCheck) findAlternativeServicePort(cluster *Cluster, p *model.Pod) 
 	return ""
 }
 
-// UsesOtherObjects reports whether Advice depends on more than the sockets of one pod.
+// UsesOtherObjects reports whether the text of Advice is based on other pods or Services, and not only on the sockets
+// of the failing pod.
 func (pc *PortCheck) UsesOtherObjects() bool {
 	return !pc.FirstSuspect.LoopbackOnly && (pc.alternativeServicePort != "" ||
 		(pc.Service != nil && pc.Service.Selector != "" && len(pc.SuspectPods) < pc.Pods))
@@ -274,7 +275,7 @@ func (pc *PortCheck) Advice() string {
 		suggestedPort = fmt.Sprint(alternativePorts[0])
 	}
 
-	// A client of a headless Service often uses the Service's port by mistake. Suggest the targetPort then.
+	// A headless Service does not translate ports. If the client used the Service's port, suggest the targetPort.
 	for _, other := range alternativePorts {
 		isRequestedPort := func(p model.Port) bool { return p.Port == pc.Port }
 		if pc.Service == nil && slices.ContainsFunc(servicePortsForTarget(pc.RequestedService, other), isRequestedPort) {

@@ -25,22 +25,23 @@ func DiagnoseProtocol(
 	ports := servicePortsForTarget(s, port)
 	hints := slices.Concat(hintsFromPod(p, port), hintsFromAppProtocol(ports))
 	conventional := hintsFromConvention(ports, p, port)
-	if len(hints) == 0 || hints[0].protocol != explain.H2C { // a port's number or name cannot distinguish HTTP from gRPC
+	if len(hints) == 0 || hints[0].protocol != explain.H2C { // a port named "http" must not overrule gRPC
 		hints = append(hints, conventional...)
 	}
 	if len(hints) == 0 || hop.Protocol == "" {
 		return finding, false
 	}
 
-	// Some servers accept several protocols on one port, so any hint that fits the sent protocol is enough. A client's
-	// plain HTTP may really be gRPC, and many HTTP/1 servers also speak HTTP/2, so both conflict only with TLS.
+	// isCompatible reports whether the sent protocol fits a hint. Cleartext protocols often mix: a client's "plain HTTP"
+	// may really be gRPC, and many HTTP/1 servers also speak h2c. In those two cases, only a hint for TLS is a conflict.
 	isCompatible := func(e protocolHint) bool {
 		fitsAnyCleartext := hop.Protocol == explain.H2C ||
 			(hop.Protocol == explain.PlainHTTP && hop.Sender == explain.SenderClient)
 		return e.protocol == hop.Protocol || (e.protocol != explain.TLS && fitsAnyCleartext)
 	}
 
-	// The first hint is the strongest. Weaker hints can overrule it only if it is not certain.
+	// The first hint is the strongest. Unless it is certain, any other compatible hint is enough, because some servers
+	// accept several protocols on one port.
 	e := hints[0]
 	if isCompatible(e) || (!e.certain && slices.ContainsFunc(hints, isCompatible)) {
 		return finding, false
@@ -178,7 +179,7 @@ func (in Ingresses) BackendHop(i *model.Ingress, u model.Upstream) explain.Hop {
 		return explain.Hop{}
 	}
 
-	// Another controller may follow an annotation that minato cannot.
+	// The Ingress has annotations that minato could not apply. Its real controller may use them to change the protocol.
 	unread := in.APIOnly && (len(i.Findings) > 0 || i.Passthrough)
 	return explain.Hop{
 		Sender:    explain.SenderIngress,

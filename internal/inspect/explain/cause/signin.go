@@ -18,7 +18,7 @@ func DiagnoseSignInLoop(plan *route.Plan, rule *table.Rule, requestURL *url.URL)
 		return finding
 	}
 
-	// There is no loop if the proxy answers the page itself, or if the page is on a host that it does not serve.
+	// There is no loop if the proxy answers the sign-in URL without a backend, or does not serve that URL's host.
 	match := plan.Explain(page.Hostname(), page.EscapedPath(), explain.UsesTLS(page))
 	if match.DirectResponse || (match.Host == "" && page.Hostname() != requestURL.Hostname()) {
 		return finding

@@ -35,8 +35,8 @@ func FindFalseCondition(conditions model.Conditions, kind string, generation int
 	return c, ok && !c.True && c.Reason != reasonPending && IsCurrent(c, generation)
 }
 
-// UsesReportedStatus reports whether the status that a controller wrote for Gateway g and its routes should be
-// consulted in addition to the computed state.
+// UsesReportedStatus reports whether explain should also read the status that a controller wrote for Gateway g and its
+// routes. It does so for a live cluster that it sees only through the API.
 func (cs Conditions) UsesReportedStatus(g *model.Gateway) bool {
 	return cs.APIOnly && !cs.FromManifests && g != nil
 }
@@ -46,7 +46,8 @@ func (cs Conditions) ParentConditions(r *model.Route, p model.RouteParent) (cond
 	g := cs.API.Gateway(p.Gateway)
 	for _, entry := range cs.ReportedStatus(r.Ref).Parents {
 		sameController := g == nil || g.Controller == "" || g.Controller == entry.Controller
-		// A synthesized Gateway does not have the section name that the route's status refers to.
+		// If the Gateway could not be read, its listeners and the parentRef's sectionName were made up. They cannot match the
+		// route's status, so compare only the Gateway.
 		sameParent := entry.Ref == p.Ref ||
 			(entry.Ref.ObjectRef == p.Ref.ObjectRef && cs.Assumptions[p.Ref.ObjectRef].Synthesized)
 		if sameParent && sameController && !conditions.IsTrue(model.Accepted) {

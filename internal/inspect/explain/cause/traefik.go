@@ -51,8 +51,8 @@ type TraefikCandidate struct {
 	UnknownReason string // why Matches is unknown, if it is
 }
 
-// Candidates returns the routes that may match a URL, in the order in which Traefik tries them. Of two equal rules in
-// one object, the later one counts.
+// Candidates returns the routes that may match a URL, in the order in which Traefik tries them. If one IngressRoute has
+// the same rule twice, the later one wins.
 func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 	req := traefikRequest{host: table.NormalizeHost(u.Host), path: normalizeTraefikPath(u.EscapedPath())}
 	for _, r := range slices.Backward(t.ThirdParty.Routes) {
@@ -61,7 +61,7 @@ func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 			Matches:       req.evaluateMatcher(r.Match),
 			UnknownReason: "minato evaluates only Host, Path and PathPrefix",
 		}
-		// A TCP route can at most be "unknown" for a URL. Tristate values are ordered: No < Unknown < Yes.
+		// A TCP route never matches a URL for certain, so cap the result at Unknown.
 		if r.Ref.Kind != facts.KindIngressRoute {
 			c.Matches = min(netpol.Unknown, netpol.FromBool(t.tcpRouteTakesConnection(r, u, req.host)))
 			c.UnknownReason = "it may take the connection before HTTP"
@@ -75,15 +75,16 @@ func (t Traefik) Candidates(u *url.URL) (candidates []TraefikCandidate) {
 		}
 	}
 
-	// TCP routes come first, because their kind sorts after "IngressRoute". Within a kind, the higher priority wins.
+	// Sort TCP routes before HTTP routes (by kind, descending), and then by priority, descending.
 	slices.SortStableFunc(candidates, func(a, b TraefikCandidate) int {
 		return cmp.Or(cmp.Compare(b.Ref.Kind, a.Ref.Kind), cmp.Compare(b.Priority, a.Priority))
 	})
 	return candidates
 }
 
-// tcpRouteTakesConnection reports whether a TCP route may take the connection before any HTTP route sees it. A TCP
-// route for all hosts usually has its own entry point. With TLS, it ranks below the routes that name the host.
+// tcpRouteTakesConnection reports whether a TCP route may take the connection before any HTTP route sees it. A
+// catch-all route, HostSNI(`*`), counts only if it certainly listens on the URL's entry point. With TLS, it also loses
+// to any route that names the host.
 func (t Traefik) tcpRouteTakesConnection(r *facts.TraefikRoute, u *url.URL, host string) bool {
 	if slices.Contains(matcherHosts(r.Match), "*") && matchesEntryPoint(r, u) == netpol.Yes {
 		return r.TLS == explain.UsesTLS(u) && (!r.TLS || len(t.RoutesByHost(host)) == 0)
@@ -105,7 +106,7 @@ func matchesEntryPoint(r *facts.TraefikRoute, u *url.URL) (result netpol.Tristat
 		if name == entryPoint && cmp.Or(u.Port(), port) == port {
 			return netpol.Yes
 		}
-		// The port may be mapped differently, or belong to a custom entry point.
+		// The route may still match: the entry point may be exposed at another port, or be a custom one with an unknown port.
 		if name == entryPoint || (name != "web" && name != "websecure") {
 			result = netpol.Unknown
 		}
@@ -117,7 +118,7 @@ func matchesEntryPoint(r *facts.TraefikRoute, u *url.URL) (result netpol.Tristat
 // normalizeTraefikPath decodes and cleans a path as Traefik 3 does. Reserved characters stay escaped.
 func normalizeTraefikPath(escaped string) string {
 	decoded := percentEscapePattern.ReplaceAllStringFunc(escaped, func(code string) string {
-		if c, _ := url.PathUnescape(code); !strings.ContainsAny(c, ":/?#[]@!$&'()*+,;=%") { // the pattern makes it valid
+		if c, _ := url.PathUnescape(code); !strings.ContainsAny(c, ":/?#[]@!$&'()*+,;=%") {
 			return c
 		}
 		return code
@@ -142,7 +143,7 @@ func (r traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate 
 		return min(r.evaluateMatcher(m.Parts[0]), r.evaluateMatcher(m.Parts[1]))
 	}
 
-	// What remains is an OR: of the parts of "||", or of a function's arguments.
+	// The matcher is "||", or a function such as Host. It matches if any of its operands or arguments does.
 	result := netpol.No
 	for _, part := range m.Parts {
 		result = max(result, r.evaluateMatcher(part))
@@ -154,11 +155,11 @@ func (r traefikRequest) evaluateMatcher(m facts.TraefikMatcher) netpol.Tristate 
 	return result
 }
 
-// evaluateFunction evaluates one matcher function, such as Host, for one argument. A regular expression can only rule a
-// request out, because Traefik 2 interprets it differently and has templates in braces.
+// evaluateFunction evaluates one matcher function, such as Host, for one argument. A regular expression yields No or
+// Unknown, never Yes, because Traefik 2 and 3 interpret it differently.
 func (r traefikRequest) evaluateFunction(function, value string) netpol.Tristate {
 	switch {
-	case traefikTemplatePattern.MatchString(value), value == "*": // not evaluated, so unknown
+	case traefikTemplatePattern.MatchString(value), value == "*": // a Traefik 2 template such as {id}, or a catch-all
 	case function == "host":
 		return netpol.FromBool(matchesTraefikHost(value, r.host))
 	case function == "path":
@@ -237,7 +238,6 @@ func (t Traefik) BackendPort(
 		}
 		problem.Finding = model.BackendMissing.Finding("there is no Service "+b.Service.String(), fix)
 	default:
-		// Find the port by number or name. If several match, prefer the one with the route's protocol.
 		for i, p := range s.Ports {
 			if p.Port == b.Port || (b.PortName != "" && p.Name == b.PortName) {
 				port = &s.Ports[i]

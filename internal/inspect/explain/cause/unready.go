@@ -12,9 +12,9 @@ import (
 // reportUnreadyPods adds advice on why pods are not ready, once for each distinct reason. Only the first unready pod is
 // examined in depth.
 func (d noBackendsCheck) reportUnreadyPods(pods []model.Pod) {
-	seenReasons := map[string]bool{"": true} // ready pods have no reason, so this entry skips them
+	seenReasons := map[string]bool{}
 	for _, p := range pods {
-		if seenReasons[p.NotReadyReason] || len(seenReasons) > explain.MaxAdvice {
+		if p.NotReadyReason == "" || seenReasons[p.NotReadyReason] || len(seenReasons) >= explain.MaxAdvice {
 			continue
 		}
 
@@ -22,7 +22,7 @@ func (d noBackendsCheck) reportUnreadyPods(pods []model.Pod) {
 		var symptoms []string
 		cause := fmt.Sprintf("pod %s is not ready: %s", p.Name, p.NotReadyReason)
 		var fix string
-		isFirst := len(seenReasons) == 2 // the map starts with one entry
+		isFirst := len(seenReasons) == 1
 		if !d.BulkMode && isFirst {
 			symptoms = d.Workloads.NotReadyHints(&p)
 			if probe := d.diagnoseProbePort(&p); probe.Text != "" {
@@ -32,7 +32,7 @@ func (d noBackendsCheck) reportUnreadyPods(pods []model.Pod) {
 		}
 
 		switch {
-		case fix != "": // the probe's port is wrong, and that fix takes precedence
+		case fix != "": // keep the fix for the probe's port
 		case p.CrashedContainer != "":
 			fix = fmt.Sprintf("run `kubectl -n %s logs %s -c %s` to see why", p.Namespace, p.Name, p.CrashedContainer)
 		case p.FailingProbe.Path != "":

@@ -32,7 +32,7 @@ func (p *policyCheck) recordDecision(step string, eval evaluation, protocol mode
 		}[eval.Allowed],
 	}
 
-	// The key is computed before To and Rules are set, so it is the same for all backends with this decision.
+	// To and Rules are still empty, so backends with the same decision get the same key.
 	key := fmt.Sprintf("%#v", decision)
 	i, ok := p.decisionIndex[key]
 	if !ok {

@@ -30,7 +30,6 @@ func (fb *fixBuilder) declineFix(format string, args ...any) {
 // addRules adds the rules that allow one denied direction of a flow, or records why no safe rule exists.
 func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 	views := eval.viewsToAllow
-	// Only the peer is needed, so the Connection is a throwaway.
 	peer, _ := eval.remotePeer(new(netpol.Connection))
 	switch {
 	case fb.usesCilium() && peer.Pod == nil:
@@ -47,7 +46,7 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 		denied := netpol.Decide(eval.candidates, eval.direction, c)
 		pod, port := fb.proxyListeners().Lookup(netip.AddrPortFrom(c.To.Addrs.Addr(), c.Port), c.Protocol)
 		if pod != nil {
-			// Select the proxy by its labels: a list of node addresses would be outdated after `minato node add`.
+			// The destination is the built-in proxy. Select it by labels, because node addresses change when nodes are added.
 			c.To = netpol.Endpoint{Pod: pod}
 			c.Port = port
 		}
@@ -62,15 +61,15 @@ func (fb *fixBuilder) addRules(f flow, eval evaluation) {
 			fb.declineFix("add a rule for the labels of %s, which are not known here", v.from.name)
 		case v.from.pod != nil && len(fb.podsIn(v.from.pod.Namespace)) == 0:
 			fb.declineFix(cannotListPodsAdvice, v.from.pod.Namespace)
-		case collision >= 0: // the index of a workload that the labels cannot tell apart from the client
+		case collision >= 0: // another denied workload matches the client's labels
 			fb.declineFix("give %s a label of its own: a rule for its labels would also hold for %s",
 				v.from.name, otherNames[collision])
 		}
 	}
 }
 
-// ciliumPeerYAML returns the CiliumNetworkPolicy field and value that allow a peer that is not a pod. The caller adds the
-// field's "to" or "from" prefix.
+// ciliumPeerYAML returns the part of a CiliumNetworkPolicy rule that allows a peer other than a pod, such as "Entities:
+// [world]". The caller prepends "to" or "from".
 func ciliumPeerYAML(p flowPeer, d netpol.Direction) string {
 	entities := p.endpointSeenFrom(flowPeer{}).Entities
 	switch {
@@ -88,8 +87,8 @@ func ciliumPeerYAML(p flowPeer, d netpol.Direction) string {
 	return "Entities: [world]"
 }
 
-// otherDeniedWorkloads returns the names and labels of the other workloads in the client's namespace that are not
-// allowed either. A suggested rule must not select them.
+// otherDeniedWorkloads returns the names and labels of the other workloads in the client's namespace that the policies
+// also deny. A suggested rule must not let them in by accident.
 func (fb *fixBuilder) otherDeniedWorkloads(
 	v engineView, eval evaluation, protocol model.Protocol,
 ) (names []string, labels []netpol.Labels) {
@@ -111,21 +110,23 @@ func (fb *fixBuilder) otherDeniedWorkloads(
 	return names, labels
 }
 
-// ingressViewsToAllow returns the views that a new ingress rule should allow. It refuses the fix if the source is
-// unknown, or is a node address that all masqueraded clients share.
+// ingressViewsToAllow returns the sources that a new ingress rule should allow. It declines to suggest a rule if the
+// source is unknown. It also declines if the source is a node's address, because that would admit every client that the
+// node masquerades.
 func (fb *fixBuilder) ingressViewsToAllow(f flow, eval evaluation) []engineView {
 	const noNarrowRule = "no narrow rule exists: the pods see the address of a node, which stands for all clients"
 	views := eval.viewsToAllow
 	fromOutside := f.from.Pod == nil && f.from.node == ""
 	sourceReplaced := eval.from.isNode() && (!f.from.isNode() || eval.from.node != f.from.node)
 
-	// Even if the connection enters at the backend's node now, the load balancer address may move to another node.
+	// A client that enters at the backend's node is masqueraded as soon as the load balancer IP moves to another node.
 	entryMayMove := fromOutside && f.masqueraded && !f.viaNodePort && fb.hasMultipleNodes()
 	hidesExternalClient := (sourceReplaced || entryMayMove) && fromOutside && f.externalService != nil
 
 	switch {
 	case f.viaL4Route, hidesExternalClient && len(f.externalService.Shares) > 0:
-		fb.declineFix("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local", noNarrowRule)
+		fb.declineFix("%s of a TCPRoute or UDPRoute; use a LoadBalancer Service with externalTrafficPolicy: Local",
+			noNarrowRule)
 	// With externalTrafficPolicy Local the pods would see the client's own address, so allow that address.
 	case hidesExternalClient:
 		fb.serviceNeedingLocalPolicy = f.externalService.Name.String()
@@ -164,15 +165,15 @@ func localPolicyAdvice(service string) string {
 	return "set externalTrafficPolicy: Local in Service " + service
 }
 
-// findMasqueradingService returns a Service through which other clients reach a pod's port from a node's address, or
-// nil if there is none.
+// findMasqueradingService returns a Service whose clients are masqueraded on their way to this pod and port, so that
+// they appear to come from a node. It returns nil if there is none.
 func (e *Evaluator) findMasqueradingService(to flowPeer, port uint16, protocol model.Protocol) *model.Service {
 	addr := netip.AddrPortFrom(to.Addrs.Addr(), port)
 	if e.masqueradedPorts == nil {
 		e.masqueradedPorts = e.indexMasqueradedPorts()
 	}
 
-	for _, pod := range e.podsIn(to.Pod.Namespace) { // a policy for this pod also selects pods with the same labels
+	for _, pod := range e.podsIn(to.Pod.Namespace) { // a rule for this pod also applies to pods with the same labels
 		s := e.masqueradedPorts[podPort{netip.AddrPortFrom(pod.AddrOfFamily(addr.Addr().Is6()), port), protocol}]
 		if s != nil && to.Pod.Labels.MaySelect(pod.Labels) {
 			return s
@@ -181,8 +182,9 @@ func (e *Evaluator) findMasqueradingService(to flowPeer, port uint16, protocol m
 	return e.masqueradedPorts[podPort{addr, protocol}]
 }
 
-// indexMasqueradedPorts maps each backend port that receives masqueraded connections to its Service. CNI plugins other
-// than minato's also masquerade pods that connect to a Service with externalTrafficPolicy Local.
+// indexMasqueradedPorts maps each pod port that receives masqueraded connections to the Service that causes this.
+// Services with externalTrafficPolicy: Local count too if the CNI plugin is not minato's, because other plugins still
+// masquerade clients that are pods.
 func (e *Evaluator) indexMasqueradedPorts() map[podPort]*model.Service {
 	services := map[podPort]*model.Service{}
 	for svc := range e.cluster.Snapshot.Services() {
@@ -200,7 +202,6 @@ func (e *Evaluator) indexMasqueradedPorts() map[podPort]*model.Service {
 	return services
 }
 
-// podPort identifies a port of a pod.
 type podPort struct {
 	addr     netip.AddrPort
 	protocol model.Protocol

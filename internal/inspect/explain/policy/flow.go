@@ -27,7 +27,6 @@ type flow struct {
 	toAPIServer bool // the backend is the API server
 }
 
-// newFlow returns the flow to a backend of a result.
 func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.Backend, protocol model.Protocol) flow {
 	f := flow{
 		from:     p.withAddress(from, backend.Addr.Addr().Is6()),
@@ -43,7 +42,7 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 	}
 
 	f.to.Entities.APIServer = netpol.FromBool(f.toAPIServer)
-	// For a host that is no Service and no alias, keep the name, which Cilium's toFQDNs rules can match.
+	// Cilium's toFQDNs rules match by DNS name, so keep the name of an external host unless it is a CNAME.
 	if r.Lookup != nil && r.Lookup.CNAME == "" && r.Service == "" {
 		f.to.Name = r.Lookup.Name
 	}
@@ -54,7 +53,7 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 	// The backend's address differs from the requested one, so a node translates the destination.
 	if r.Node != "" && r.Addr != backend.Addr {
 		f.originalDest = r.Addr
-		if !from.isAPIServer { // the API server's flows are evaluated once for each place where it may run
+		if !from.isAPIServer { // the API server may run on several nodes, so r.Node may be wrong
 			f.natNode = r.Node
 			f.masqueraded = backend.SourceReason != explain.SourceUnchanged
 		}
@@ -65,28 +64,28 @@ func (p *policyCheck) newFlow(from flowPeer, r *explain.Result, backend explain.
 	return f
 }
 
-// isDNATedOnOtherNode reports whether the connection leaves the client's node before it is translated.
+// isDNATedOnOtherNode reports whether DNAT happens on a node other than the client's, as with a remote NodePort.
 func (f flow) isDNATedOnOtherNode() bool {
 	return f.natNode != "" && f.from.node != "" && f.natNode != f.from.node
 }
 
-// engineView is a flow as one policy engine may see it. Engines differ in whether they filter before or after NAT. The first
-// view of a flow is the most likely one: that of an engine that filters forwarded packets alongside kube-proxy, as
-// kube-router does.
+// engineView is the source, destination and port that a NetworkPolicy engine sees for a flow. They depend on whether
+// the engine filters before or after NAT, so a flow can have several views. The first is the most likely one: that of
+// an engine such as kube-router, which works alongside kube-proxy.
 type engineView struct {
 	from, to   flowPeer
 	port       uint16
-	condition  string // the condition under which this view applies; empty for the first view
-	fromTunnel bool   // the source is a node's tunnel address, which is so common that the suggested policy allows it too
+	condition  string // when this view applies, in words; empty for the first view
+	fromTunnel bool   // the source is the node's address on an overlay tunnel
 }
 
-// egressViews returns the views of a flow that the engine on the client's node may have.
+// egressViews returns the ways in which the policy engine on the client's node may see a flow, the most likely first.
 func (p *policyCheck) egressViews(f flow) []engineView {
 	views := []engineView{{from: f.from, to: f.to, port: f.port}}
 	if p.usesCilium() {
 		return views
 	}
-	// The packet leaves the client's node untranslated, so the most likely view has the other node as destination.
+	// DNAT happens on another node, so the client's node most likely sees that node as the destination.
 	if f.isDNATedOnOtherNode() {
 		views[0].condition = "the pod network translates the NodePorts of other nodes at the client"
 		natNode := p.nodePeerAt(f.natNode, f.originalDest.Addr())
@@ -94,16 +93,21 @@ func (p *policyCheck) egressViews(f flow) []engineView {
 		return append([]engineView{beforeNAT}, views...)
 	}
 	if f.to.withoutHostNetwork != nil {
-		views = append(views, engineView{from: f.from, to: *f.to.withoutHostNetwork, port: f.port, condition: hostNetworkCondition})
+		views = append(views, engineView{
+			from:      f.from,
+			to:        *f.to.withoutHostNetwork,
+			port:      f.port,
+			condition: hostNetworkCondition,
+		})
 	}
 	return views
 }
 
 const hostNetworkCondition = "pods with hostNetwork count by their labels"
 
-// ingressViews returns the views of a flow that the engine on the backend's node may have. A node filters before it
-// masquerades, so policies for its own pods see the original source. There is no view if the source is the pod's own
-// node, which is always allowed.
+// ingressViews returns the ways in which the policy engine on the backend's node may see a flow, the most likely first.
+// If that same node masquerades the flow, the engine still sees the original source, because filtering comes first.
+// Traffic from the backend's own node is always allowed, and yields no view.
 func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 	if e.cluster.PolicyEngine != nil {
 		return e.builtinIngressViews(fl)
@@ -114,7 +118,8 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 		views = append(views, engineView{from: from, to: fl.to, port: fl.port, condition: when})
 	}
 
-	// addNode adds a node as the source. Its tunnel address is certain with flannel's VXLAN, and else a second view.
+	// addNode adds a node as the source. With flannel's VXLAN, the source is the node's tunnel address. With other plugins
+	// it may be either the node's own address or the tunnel's, so both are added.
 	addNode := func(from flowPeer) {
 		tunnel, network, ok := e.tunnelPeer(from.node, ipv6)
 		if ok && e.cluster.FlannelVXLAN[from.node] {
@@ -140,7 +145,7 @@ func (e *Evaluator) ingressViews(fl flow) (views []engineView) {
 	case fl.masqueraded && fl.natNode != fl.to.node:
 		addNode(e.nodePeer(fl.natNode, ipv6))
 		add(fl.from, "the pod network keeps the client's identity when it masquerades")
-	// A pod connects to another node's NodePort, and its own node usually masquerades that.
+	// A pod connects to a NodePort of another node. The pod's node usually masquerades such a connection.
 	case fl.isDNATedOnOtherNode() && fl.from.Pod != nil:
 		add(e.nodePeer(fl.from.node, ipv6), "")
 		add(fl.from, "the pod network does not masquerade the connections of pods to other nodes")
@@ -169,9 +174,9 @@ type evaluation struct {
 	netpol.Decision
 	engineView
 	direction        netpol.Direction
-	candidates       []model.NetworkPolicy // the candidates; Decision.Policies has the ones that select the pod
+	candidates       []model.NetworkPolicy // may select the pod; Decision.Policies are those that do
 	doubts           []string
-	overridingPolicy model.ObjectRef // a policy with an unevaluated rule that may reverse the decision, if any
+	overridingPolicy model.ObjectRef // a policy with an unsupported rule that may reverse the decision
 	viewsToAllow     []engineView    // the views that a new policy must allow
 }
 
@@ -184,8 +189,8 @@ func (v engineView) connection(protocol model.Protocol) netpol.Connection {
 	}
 }
 
-// evaluateDirection applies the policies of the subject pod to the first view. It records a doubt for each other view
-// or engine that gives the opposite result.
+// evaluateDirection applies the policies of the subject pod to the most likely view of a flow, views[0]. It adds a
+// doubt for each case in which another policy engine would decide the opposite.
 func (p *policyCheck) evaluateDirection(
 	direction netpol.Direction, subject flowPeer, views []engineView, protocol model.Protocol,
 ) evaluation {
@@ -203,7 +208,7 @@ func (p *policyCheck) evaluateDirection(
 	if eval.Allowed == netpol.Unknown || len(eval.Policies) == 0 {
 		return eval
 	}
-	// The engine is known, or BulkMode needs no details, so skip the comparison of engines.
+	// Comparing engines is pointless if the cluster's engine is known, and too much detail for BulkMode.
 	if p.PolicyEngine != nil || p.usesCilium() || p.BulkMode {
 		eval.viewsToAllow = views[:1]
 		return eval
@@ -221,7 +226,7 @@ func (p *policyCheck) evaluateDirection(
 		if allowed != eval.Allowed && allowed != netpol.Unknown {
 			eval.doubts = append(eval.doubts, fmt.Sprintf("if %s, the engine %s", v.condition, opposite))
 		}
-		// A suggested policy covers only the first view and the view with the tunnel address.
+		// A suggested policy allows the most likely source, and also the node's tunnel address, since tunnels are common.
 		if i > 0 && !v.fromTunnel {
 			continue
 		}
@@ -245,9 +250,10 @@ func (ev evaluation) remotePeer(c *netpol.Connection) (flowPeer, *netpol.Endpoin
 	return ev.from, &c.From
 }
 
-// addIPBlockDoubts records the cases in which engines treat the addresses of pods and nodes differently.
+// addIPBlockDoubts adds doubts for two cases in which engines disagree: a pod that connects to its own node, and a pod
+// or node that only an ipBlock allows.
 func (ev *evaluation) addIPBlockDoubts(protocol model.Protocol) {
-	// Make a copy of the connection without the peer's address, to see whether only an ipBlock allows it.
+	// Remove the peer's address from a copy of the connection. If the copy is denied, only an ipBlock allowed the peer.
 	c := ev.connection(protocol)
 	peer, end := ev.remotePeer(&c)
 	end.Addrs = netip.Prefix{}
@@ -269,11 +275,12 @@ type denial struct {
 	blockedBy   string // names the blocking policies
 	reason      string
 	hints       []string
-	mistake     model.Finding // a likely mistake in a rule of the first denied direction; any field may be empty
+	mistake     model.Finding // a likely error in a rule; any field may be empty
 	evaluations []evaluation
 }
 
-// diagnosis names the mistake in a rule if there is one, and otherwise what the policies allow instead.
+// diagnosis returns the root cause of the denial. That is the mistake in a rule, if one was found, and otherwise a list
+// of what the policies do allow.
 func (d *denial) diagnosis() model.Finding {
 	eval := d.evaluations[0]
 	var rules []string
@@ -311,7 +318,7 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 	p.noteHostNetworkPolicies(f)
 
 	for i, eval := range directions {
-		// directions[1-i] is the opposite direction. Engines disagree on a hairpin that is denied in only one.
+		// If only one direction denies a hairpin connection, some engines block it and others do not.
 		if isHairpin && eval.Allowed == netpol.No && directions[1-i].Allowed != netpol.No {
 			eval.Allowed = netpol.Unknown
 			eval.doubts = append(eval.doubts, "the pod reaches itself through the Service: some "+
@@ -333,7 +340,7 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 			})
 		}
 
-		// The first denied direction provides the reason. Both provide evaluations and hints.
+		// If both egress and ingress deny the flow, the reason describes egress.
 		if d == nil {
 			d = &denial{
 				flow:      f,
@@ -350,7 +357,6 @@ func (p *policyCheck) evaluateFlow(step string, f flow) (d *denial) {
 
 // noteHostNetworkPolicies reports the policies that would block a flow if they applied to pods with hostNetwork.
 func (p *policyCheck) noteHostNetworkPolicies(f flow) {
-	// Check the client's egress policies (i is 0), and then the backend's ingress policies (i is 1).
 	for i, end := range []flowPeer{f.from, f.to} {
 		if end.withoutHostNetwork == nil || !p.PoliciesEnforced || p.PolicyEngine != nil || p.usesCilium() {
 			continue
@@ -396,7 +402,8 @@ func (f flow) findMistakes(eval evaluation) (hints []string, mistake model.Findi
 	to := eval.to.endpointSeenFrom(eval.from)
 	originalTo := netpol.Endpoint{Addrs: hostPrefix(f.originalDest.Addr())}
 	originalPort := f.originalDest.Port()
-	// The backend sees a node in place of the client. That is the mistake if the client itself may be allowed.
+	// The backend sees a node's address instead of the client's. If the policies would allow the client's own address,
+	// masquerading is the cause.
 	if eval.direction == netpol.Ingress && eval.from.isNode() && (f.from.Pod != nil || eval.from.node != f.from.node) {
 		hints = append(hints, fmt.Sprintf("the connection is masqueraded, so NetworkPolicies see %s as its source, not "+
 			"the client", eval.from.name))

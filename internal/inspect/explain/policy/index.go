@@ -7,11 +7,11 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// policyIndex finds the few policies of a namespace that may select a pod. It maps a label (key and value) to the
-// positions of policies that require the label. Policies that require none are under the zero key.
+// policyIndex maps a label (key and value) to the indexes of the policies whose podSelector requires that label. This
+// avoids testing every policy against every pod. Policies that require no label are stored under the empty key.
 type policyIndex map[[2]string][]int
 
-// newPolicyIndex indexes each policy under the least common label that it requires.
+// newPolicyIndex stores each policy under one of its required labels: the one that the fewest policies share.
 func newPolicyIndex(policies []model.NetworkPolicy) policyIndex {
 	uses := map[[2]string]int{}
 	index := policyIndex{}
@@ -49,7 +49,7 @@ func (e *Evaluator) candidatePolicies(pod *netpol.Pod) (candidates []model.Netwo
 		return policies
 	}
 
-	// Collect the policies that require no label (the zero key), and those indexed under one of the pod's labels.
+	// Collect the policies that require no label, and those stored under any label of the pod.
 	index := e.policyIndexIn(pod.Namespace)
 	positions := slices.Clone(index[[2]string{}])
 	for key, value := range pod.Labels.Known {

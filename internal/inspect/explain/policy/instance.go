@@ -11,8 +11,8 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// virtualPod returns the pod that represents a built-in server, such as DNS or the proxy, in the policy engine of
-// `minato up`.
+// virtualPod returns a stand-in pod for a server that is built into `minato up`, such as DNS or the Ingress proxy. It
+// lets NetworkPolicies select that server by labels.
 func (e *Evaluator) virtualPod(s netpol.VirtualPod) *netpol.Pod {
 	return s.Pod(e.namespaceLabels(s.Namespace).Known)
 }
@@ -32,8 +32,7 @@ func (e *Evaluator) isBuiltinDNS(a netip.Addr) bool {
 	return e.cluster.PolicyEngine != nil && s != nil && slices.Contains(s.ClusterIPs, a)
 }
 
-// builtinProxy returns the peer for a node's built-in proxy; node is empty if unknown. withAddress fills in the
-// address.
+// builtinProxy returns the peer for a node's built-in Ingress proxy, without an address. node is empty if unknown.
 func (e *Evaluator) builtinProxy(node string) flowPeer {
 	p := flowPeer{name: "the proxy" + model.PrefixIfNotEmpty(" of ", node), node: node, isBuiltinServer: true}
 	for i, s := range e.cluster.PolicyEngine.Proxy {
@@ -52,8 +51,8 @@ func (e *Evaluator) isBuiltinProxy(o explain.Origin) bool {
 	return ok && e.cluster.PolicyEngine != nil && o.Addr == netpol.ProxySourceAddr(cidr)
 }
 
-// builtinIngressViews returns the single view of a flow that minato's engine has on the backend's node. It returns nil
-// if the connection comes from that node itself.
+// builtinIngressViews is like ingressViews for minato's own policy engine, whose behavior is known, so there is at most
+// one view. It returns nil if the connection comes from the backend's own node.
 func (e *Evaluator) builtinIngressViews(fl flow) []engineView {
 	v := engineView{from: fl.from, to: fl.to, port: fl.port}
 	switch {
@@ -65,7 +64,8 @@ func (e *Evaluator) builtinIngressViews(fl flow) []engineView {
 	return []engineView{v}
 }
 
-// builtinServerLabelsHint names the labels that a rule must select to match a built-in server. It returns "" for other peers.
+// builtinServerLabelsHint names the labels that a rule must select to match a built-in server. It returns "" for other
+// peers.
 func (ev evaluation) builtinServerLabelsHint() string {
 	peer := ev.from
 	if ev.direction == netpol.Egress {
@@ -82,7 +82,7 @@ func (ev evaluation) builtinServerLabelsHint() string {
 
 	hint := fmt.Sprintf("for NetworkPolicies, %s is %s", strings.TrimSuffix(peer.name, " of "+peer.node),
 		strings.Join(slices.Compact(pods), ", and also "))
-	// If a rule misses one of the server's aliases only because of namespace labels, name those labels.
+	// The server counts as several stand-in pods. If a rule misses one only for lack of namespace labels, name them.
 	for _, pod := range peer.Aliases {
 		if missing := netpol.MissingLabels(ev.Policies, ev.direction, pod); missing != "" {
 			return fmt.Sprintf("%s; a rule would select it if namespace %s had the labels %s", hint, pod.Namespace, missing)

@@ -44,14 +44,14 @@ func (e *Evaluator) Misconfigurations(namespace string) (mistakes []Misconfigura
 	return mistakes
 }
 
-// findWrongNamespaceLabels finds namespaceSelectors that select a namespace by name, with a label that the namespace
-// does not have.
+// findWrongNamespaceLabels finds namespaceSelectors such as "name: web", which assume that namespace web has its name
+// in a label that it does not have.
 func (e *Evaluator) findWrongNamespaceLabels(p model.NetworkPolicy, d netpol.Direction) (mistakes []Misconfiguration) {
 	rules, _ := d.Rules(p)
 	for _, misnamed := range netpol.MisnamedLabels(p, d) {
 		intended := e.unknownPodPeer("", misnamed.Namespace, "")
 		labels := intended.Pod.NamespaceLabels
-		selectsNamespace := func(peer model.PolicyPeer) bool { // charts often list the correct selector as a second peer
+		selectsNamespace := func(peer model.PolicyPeer) bool { // Helm charts often add a second, correct peer
 			return peer.Namespaces != nil && len(*peer.Namespaces) > 0 && peer.Namespaces.Matches(labels.Known)
 		}
 
@@ -60,7 +60,8 @@ func (e *Evaluator) findWrongNamespaceLabels(p model.NetworkPolicy, d netpol.Dir
 			Field:  fmt.Sprintf("spec.%s[%d].%s[%d].namespaceSelector", d, misnamed.Rule, d.PeerField(), misnamed.Peer),
 		}
 
-		// It is no mistake if the namespace has the label, another peer selects it, or another namespace has the label.
+		// The selector is fine if the namespace has the label, if another peer of the rule matches the namespace, or if a
+		// different namespace has the label.
 		switch {
 		case labels.Known[misnamed.Label] == misnamed.Namespace,
 			slices.ContainsFunc(rules[misnamed.Rule].Peers, selectsNamespace):
@@ -106,7 +107,7 @@ func (ev evaluation) diagnoseNamespaceLabel(protocol model.Protocol) (finding mo
 					continue
 				}
 
-				// Give a copy of the pod the missing namespace label, and decide again. peer points into c.
+				// Test whether the connection would be allowed if the namespace had the label. Setting peer.Pod changes c.
 				labelled := *pod
 				labelled.NamespaceLabels.Known = maps.Clone(pod.NamespaceLabels.Known)
 				labelled.NamespaceLabels.Known[misnamed.Label] = misnamed.Namespace
@@ -120,8 +121,8 @@ func (ev evaluation) diagnoseNamespaceLabel(protocol model.Protocol) (finding mo
 	return finding
 }
 
-// diagnoseWrongLabelKey returns a finding if a connection is denied only because a rule expects one of the peer's label
-// values under a different key.
+// diagnoseWrongLabelKey returns a finding if a connection is denied only because a rule uses the wrong label key, for
+// example app=web where the pod has name=web.
 func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding model.Finding) {
 	c := ev.connection(protocol)
 	remote, peer := ev.remotePeer(&c)
@@ -141,7 +142,7 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 			continue
 		}
 
-		// Give a copy of the pod that value under the rule's key, and decide again. peer points into c.
+		// Test whether the connection would be allowed if the pod had the rule's label. Setting peer.Pod changes c.
 		pod.Labels.Known = maps.Clone(labels)
 		peer.Pod = &pod
 		pod.Labels.Known[r.Key] = labels[keys[i]]
@@ -156,8 +157,8 @@ func (ev evaluation) diagnoseWrongLabelKey(protocol model.Protocol) (finding mod
 	return finding
 }
 
-// findBlockedDNS returns a Misconfiguration for each workload whose egress rules suggest that it resolves names, but
-// that may not reach the cluster's DNS.
+// findBlockedDNS returns a Misconfiguration for each workload that seems to need DNS, but whose egress policies block
+// the cluster's DNS.
 func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguration) {
 	if !slices.ContainsFunc(e.policiesIn(namespace), policyNeedsDNS) {
 		return nil
@@ -171,11 +172,10 @@ func (e *Evaluator) findBlockedDNS(namespace string) (mistakes []Misconfiguratio
 			eval.engineView = server
 			eval.from = e.withAddress(e.podPeer(&pod), server.to.Addrs.Addr().Is6())
 			eval.Decision = netpol.Decide(eval.candidates, netpol.Egress, eval.connection(model.UDP))
-			// A missing namespace label is reported separately.
+			// If DNS is blocked only by a missing namespace label, findWrongNamespaceLabels reports that.
 			return eval.Allowed != netpol.No || eval.diagnoseNamespaceLabel(model.UDP).Text != ""
 		}
 
-		// Skip pods that do not use the cluster's DNS, or that may reach one of its servers.
 		if pod.DNSPolicy == "None" || pod.DNSPolicy == "Default" || slices.ContainsFunc(servers, mayReach) {
 			continue
 		}
@@ -207,7 +207,7 @@ func (e *Evaluator) dnsRuleYAML(p model.NetworkPolicy, port uint16) string {
 		model.DNSLabel, model.DNSLabelValue, port)
 }
 
-// dnsServerViews returns a view for each server of the cluster's DNS. The caller fills in the client.
+// dnsServerViews returns a view for each server of the cluster's DNS, with only the destination set.
 func (e *Evaluator) dnsServerViews() (servers []engineView) {
 	svc := e.cluster.Snapshot.Service(e.cluster.DNSService)
 	switch {
@@ -232,8 +232,8 @@ func (e *Evaluator) dnsServerViews() (servers []engineView) {
 	return servers
 }
 
-// policyNeedsDNS reports whether a policy allows egress to destinations that clients usually reach by name. It is false if
-// the policy allows no egress, or only egress to specific addresses or to the API server's port.
+// policyNeedsDNS reports whether a policy allows egress to destinations that clients usually reach by name. It is false
+// if the policy allows no egress, or only egress to specific addresses or to the API server's port.
 func policyNeedsDNS(p model.NetworkPolicy) bool {
 	return p.Egress && slices.ContainsFunc(p.EgressRules, ruleNeedsDNS)
 }
@@ -241,16 +241,17 @@ func policyNeedsDNS(p model.NetworkPolicy) bool {
 func ruleNeedsDNS(rule model.PolicyRule) bool {
 	isOtherPort := func(p model.PolicyPort) bool { return p.First != 6443 && p.First != 443 }
 	if ruleHasPort(rule, 6443) && !slices.ContainsFunc(rule.Ports, isOtherPort) {
-		return false // only the API server
+		return false // the rule is only for the API server, which pods reach by IP
 	}
 	return len(rule.Peers) == 0 || ruleHasPort(rule, 53) || slices.ContainsFunc(rule.Peers, isReachedByName)
 }
 
-// isReachedByName reports whether a peer is anything other than a narrow ipBlock or a specific Cilium entity.
+// isReachedByName reports whether clients probably need DNS to find a peer. They do not for an ipBlock of /8 or
+// narrower, or for a specific Cilium entity such as kube-apiserver.
 func isReachedByName(peer model.PolicyPeer) bool {
 	switch peer.Entity {
 	case "", model.EntityWorld, model.EntityAll, model.EntityCluster:
-		return peer.CIDR.Bits() < 8 // -1 if the peer has no CIDR
+		return peer.CIDR.Bits() < 8 // Bits is -1 if the peer is not an ipBlock
 	}
 	return false
 }

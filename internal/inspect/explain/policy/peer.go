@@ -21,12 +21,13 @@ type flowPeer struct {
 	name string
 	node string     // empty outside the cluster
 	pod  *model.Pod // nil if the peer is not a pod, or the pod is unknown
-	// withoutHostNetwork is set for a hostNetwork pod, which counts as its node. It is the same pod without hostNetwork.
+	// withoutHostNetwork is set only for a hostNetwork pod, which policies normally treat as its node. It describes the
+	// same pod as an ordinary one.
 	withoutHostNetwork *flowPeer
 
-	isBuiltinServer     bool // a built-in server; see netpol.VirtualPod
+	isBuiltinServer     bool // the DNS server or the proxy of `minato up`
 	isAPIServer         bool
-	isAnyClient         bool // stands for every client, except pods that the Pod field rules out
+	isAnyClient         bool // stands for any address, or any pod that matches Pod
 	isAnyPodInNamespace bool // represents all pods of its namespace
 }
 
@@ -136,7 +137,6 @@ func memoize[T []model.NetworkPolicy | []model.Pod | map[string]*model.Pod | net
 
 func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-// allAddresses returns the range of all addresses of a family.
 func allAddresses(ipv6 bool) netip.Prefix {
 	if ipv6 {
 		return netip.PrefixFrom(netip.IPv6Unspecified(), 0)
@@ -144,8 +144,8 @@ func allAddresses(ipv6 bool) netip.Prefix {
 	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }
 
-// addrPrefixOrAny returns the address of a pod or node as a prefix. It returns all addresses of the family if the address
-// is unknown or, as with manifests, made up.
+// addrPrefixOrAny returns the address of a pod or node as a prefix. It returns all addresses of the family if the
+// address is unknown or, as with manifests, made up.
 func (e *Evaluator) addrPrefixOrAny(a netip.Addr, ipv6 bool) netip.Prefix {
 	if e.cluster.FromManifests || !a.IsValid() {
 		return allAddresses(ipv6)
@@ -153,7 +153,7 @@ func (e *Evaluator) addrPrefixOrAny(a netip.Addr, ipv6 bool) netip.Prefix {
 	return hostPrefix(a)
 }
 
-// assumedPodRange returns the class of addresses that pods are assumed to have. For manifests these are the private
+// assumedPodRange returns the address range to assume for a pod whose IP is unknown. For manifests it is the private
 // ranges, which most CNI plugins use.
 func (e *Evaluator) assumedPodRange() netpol.AddrClass {
 	if e.cluster.FromManifests {
@@ -220,11 +220,11 @@ func (e *Evaluator) podRange(node string, ipv6 bool) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// tunnelPeer returns the peer for a node at its tunnel address, and the name of the CNI plugin that assigns that
-// address.
+// tunnelPeer returns a node as a peer with the address of its overlay tunnel. network names the CNI plugin that assigns
+// this address.
 func (e *Evaluator) tunnelPeer(node string, ipv6 bool) (_ flowPeer, network string, ok bool) {
 	for _, a := range e.cluster.CalicoTunnels[node] {
-		if a.Is6() == ipv6 && !e.cluster.FlannelVXLAN[node] { // Canal has the annotations of both
+		if a.Is6() == ipv6 && !e.cluster.FlannelVXLAN[node] { // Canal has Calico's annotations, but uses flannel
 			return e.nodePeerAt(node, a), "Calico", true
 		}
 	}
@@ -232,7 +232,7 @@ func (e *Evaluator) tunnelPeer(node string, ipv6 bool) (_ flowPeer, network stri
 	return e.nodePeerAt(node, cidr.Addr()), "flannel", ok
 }
 
-// clientPeer returns the peer for the origin of a query. withAddress fills in its address.
+// clientPeer returns the peer for the client of a query. Call withAddress on it to choose the IP family.
 func (e *Evaluator) clientPeer(origin explain.Origin) (p flowPeer) {
 	switch {
 	case origin.Pod != nil:
@@ -376,8 +376,8 @@ func (e *Evaluator) proxyHosts(r *explain.Result) (hosts []flowPeer) {
 	return []flowPeer{{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}, name: "the Ingress controller"}}
 }
 
-// noteServiceMeshes reports whether the client or a backend is part of a service mesh. Mesh proxies choose backends and
-// apply their own rules, which explain does not check.
+// noteServiceMeshes adds an entry to NotChecked if the client or a backend is part of a service mesh. Mesh proxies
+// choose backends and apply their own rules, which explain does not check.
 func (p *policyCheck) noteServiceMeshes(client flowPeer) {
 	report := func(end flowPeer, role string) {
 		if name := end.meshName(); name != "" {

@@ -25,12 +25,12 @@ type policyCheck struct {
 	possibleDenial    model.Finding // why a delivered connection may still be denied
 	traceConnection   TraceFunc
 	report            explain.PolicyReport
-	decisionIndex     map[string]int // positions in report.Decisions, keyed by all fields except the backends
+	decisionIndex     map[string]int // finds equal entries in report.Decisions, so that they are merged
 	fix               fixBuilder
 	rootCauseDenial   *denial // the denial that is the result's root cause, if any
 	kernelDenials     func() []netpol.Denial
-	earlierStepDenied bool // an earlier step was denied
-	longPrefixPrinted bool // ifEnforcedPrefix has returned its long form already
+	earlierStepDenied bool // for example, the DNS query before the connection
+	longPrefixPrinted bool // see ifEnforcedPrefix
 }
 
 // TraceFunc traces another connection from the same client.
@@ -51,7 +51,7 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 	}
 
 	p.fix.Evaluator = e
-	// The kernel's denials are read on first use. countDeniedPackets checks that Denials is set before it calls this.
+	// Read the kernel's denials only when needed. p.Denials may be nil, so callers must check it first.
 	p.kernelDenials = sync.OnceValue(func() []netpol.Denial {
 		denials, _ := p.Denials()
 		return denials
@@ -59,7 +59,6 @@ func Apply(e *Evaluator, r *explain.Result, to explain.Destination, services []*
 
 	client := p.clientPeer(r.From)
 	reached := r.Verdict == explain.Delivered || r.HTTP != nil
-	// Check the DNS queries only if the client has sent any to the cluster's DNS.
 	if l := r.Lookup; l != nil && (len(l.Steps) > 0 || l.ExternalName != "") && l.Resolver != "" {
 		p.checkDNS(client)
 	}
@@ -115,10 +114,10 @@ func (p *policyCheck) evaluateDNSFlows(from flowPeer, protocol model.Protocol) (
 	svc := p.Snapshot.Service(p.DNSService)
 	hasPolicies := len(p.policiesIn(p.result.From.Namespace))+len(p.policiesIn(p.DNSService.Namespace)) > 0
 	if !hasPolicies || (p.BulkMode && protocol != model.UDP) {
-		return nil // the usual case, which needs no list of pods
+		return nil // return before the costly listing of DNS pods
 	}
 
-	// There are no DNS pods to trace to. Use the built-in server of `minato up`, or assume kubeadm's pods.
+	// The DNS pods are unknown or do not exist. Use the built-in server of `minato up`, or assume kubeadm's CoreDNS pods.
 	if svc == nil || len(svc.ClusterIPs) == 0 || p.LocalDNS || p.FromManifests {
 		f := flow{from: p.withAddress(from, false), to: p.assumedDNSPeer(), port: 53, protocol: protocol}
 		if svc != nil && len(svc.ClusterIPs) > 0 && p.PolicyEngine != nil {
@@ -168,7 +167,8 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 		return
 	}
 
-	// The API server may connect from several origins, and the first was checked above. A denial for another is a doubt.
+	// The API server may connect from several nodes or pods. The most likely one was checked above. If another one is
+	// denied, report only a doubt.
 	for _, other := range p.APIServerOrigins()[1:] {
 		for _, b := range backends {
 			f := p.newFlow(p.clientPeer(other), p.result, b, p.protocol)
@@ -183,7 +183,7 @@ func (p *policyCheck) checkConnection(client flowPeer) {
 // checkExternalName checks the flow to a name outside the cluster whose address was not resolved.
 func (p *policyCheck) checkExternalName(client flowPeer, lookup *explain.Lookup) {
 	to := flowPeer{name: lookup.ExternalName, Endpoint: netpol.Endpoint{Addrs: allAddresses(false)}}
-	if lookup.ExternalName == lookup.Name { // with an alias, it is unclear which of the two names a rule must match
+	if lookup.ExternalName == lookup.Name { // for a CNAME, it is unclear which name a toFQDNs rule must match
 		to.Name = lookup.Name
 	}
 	if !explain.IsLocalName(lookup.ExternalName) {
@@ -202,7 +202,7 @@ func (p *policyCheck) checkExternalName(client flowPeer, lookup *explain.Lookup)
 
 // checkProxyFlows checks the flows from each Ingress or Gateway proxy to each backend of the route.
 func (p *policyCheck) checkProxyFlows(req *explain.Request) {
-	if g := p.result.Gateway; g != nil && !g.Proxied && g.Controller == model.GatewayController { // the kernel forwards it
+	if g := p.result.Gateway; g != nil && !g.Proxied && g.Controller == model.GatewayController { // no proxy is involved
 		p.checkBackends(req.Backends, explain.Dropped, "", func(b explain.Backend) []*denial {
 			f := p.newFlow(flowPeer{name: "the entry node"}, &explain.Result{}, b, p.protocol)
 			f.viaL4Route = true
@@ -222,8 +222,9 @@ func (p *policyCheck) checkProxyFlows(req *explain.Request) {
 		})
 }
 
-// checkBackends marks the backends that no client can reach. If none is left, it sets the verdict to failure, and
-// starts the reason with prefix. evaluate returns one entry per client, which is nil if that client is not denied.
+// checkBackends marks each backend that the policies block for all clients. If all backends are blocked, the verdict
+// becomes failure, with a reason that starts with prefix. For one backend, evaluate returns a denial per client, or nil
+// for a client that is allowed.
 func (p *policyCheck) checkBackends(backends []explain.Backend, failure explain.Verdict, prefix string,
 	evaluate func(explain.Backend) []*denial) {
 	var firstDenial *denial
@@ -261,8 +262,8 @@ func (p *policyCheck) checkBackends(backends []explain.Backend, failure explain.
 	}
 }
 
-// recordPartialDenial records a denial that affects only some connections as the result's doubt. It does so, and
-// returns true, only if policies are enforced and the connection is delivered with no other doubt.
+// recordPartialDenial adds a doubt for a denial that affects only some connections. It does nothing and returns false
+// if policies are not enforced, or if the result already has a failure or a doubt.
 func (p *policyCheck) recordPartialDenial(d *denial) bool {
 	if !p.PoliciesEnforced || p.result.Verdict != explain.Delivered || p.result.Doubt != "" {
 		return false
@@ -298,8 +299,8 @@ func (p *policyCheck) setRootCause(d *denial) {
 	p.result.SetRootCause(d.diagnosis())
 }
 
-// ifEnforcedPrefix returns the start of a note that holds only in a cluster that enforces NetworkPolicies. It is
-// empty if this cluster does, and is shortened after the first call.
+// ifEnforcedPrefix returns the start of a note about what would happen if the cluster enforced NetworkPolicies. It is
+// empty if the cluster does. After the first call, it returns the short form "in such a cluster, ".
 func (p *policyCheck) ifEnforcedPrefix() string {
 	switch {
 	case p.PoliciesEnforced:
@@ -334,7 +335,7 @@ func (p *policyCheck) suggestFixes(denials []*denial) {
 	}
 }
 
-// finishReport adds the decisions to the result, with the fix and the assumptions behind them.
+// finishReport adds the policy decisions and the suggested fix to the result.
 func (p *policyCheck) finishReport() {
 	p.report.Enforced = p.PoliciesEnforced
 	p.result.NetworkPolicies = &p.report
@@ -344,15 +345,19 @@ func (p *policyCheck) finishReport() {
 		p.noteOversizedPolicies()
 	}
 
-	// If policies are not enforced, only mention an undecided policy, and only if no fix is suggested.
-	if !p.PoliciesEnforced {
-		hasFixOrReason := p.report.SuggestedYAML+p.report.NoFixReason+p.report.NeedsLocalPolicy != ""
-		if !hasFixOrReason && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.IsUnknown) {
-			p.result.Notef("%sthey may block this connection", p.ifEnforcedPrefix())
-		}
+	if p.PoliciesEnforced {
+		p.listUncheckedDecisions()
 		return
 	}
 
+	hasFixAdvice := p.report.SuggestedYAML != "" || p.report.NeedsLocalPolicy != "" || p.report.NoFixReason != ""
+	if !hasFixAdvice && slices.ContainsFunc(p.report.Decisions, explain.PolicyDecision.IsUnknown) {
+		p.result.Notef("%sthey may block this connection", p.ifEnforcedPrefix())
+	}
+}
+
+// listUncheckedDecisions adds to NotChecked the reasons why the real policy engine may decide differently.
+func (p *policyCheck) listUncheckedDecisions() {
 	for _, d := range p.report.Decisions {
 		if d.IsUnknown() && len(d.Doubts) == 0 {
 			p.result.Uncheckedf("%s: %s", d.PoliciesText, p.describeMissingInput(d))
@@ -362,8 +367,9 @@ func (p *policyCheck) finishReport() {
 		}
 	}
 
+	engineUnknown := p.PolicyEngine == nil && !p.usesCilium()
 	notAllowed := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
-	if p.PolicyEngine == nil && !p.usesCilium() && slices.ContainsFunc(p.report.Decisions, notAllowed) {
+	if engineUnknown && slices.ContainsFunc(p.report.Decisions, notAllowed) {
 		p.result.Uncheckedf("whether the pod network enforces NetworkPolicies: this is assumed. " +
 			"Some engines drop a blocked connection, and others refuse it")
 	}
@@ -383,7 +389,7 @@ func (p *policyCheck) addFixAdvice(advice string) {
 		p.result.Advise("to allow the connection%s, %s", where, advice)
 	}
 
-	// Update Fix, unless it already corrects a rule and the advice only says that no safe policy exists.
+	// Leave Fix alone if it already says how to correct a rule, and no new policy can be suggested.
 	d := p.rootCauseDenial
 	switch {
 	case d == nil || advice == "" || (d.mistake.Fix != "" && p.report.NoFixReason != ""):

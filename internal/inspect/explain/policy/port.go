@@ -10,11 +10,11 @@ import (
 	"minato/internal/text/typo"
 )
 
-// Outage describes connections that the cluster's objects call for, but that NetworkPolicies deny. The zero value means
-// no outage.
+// Outage describes connections that NetworkPolicies deny although they are needed, such as those from an Ingress proxy
+// to its backends. The zero value means no outage.
 type Outage struct {
 	model.Finding
-	Certain bool // assuming that policies are enforced, and no third-party policy allows the connection
+	Certain bool // provided that policies are enforced and no third-party policy allows it
 }
 
 func newOutage(code model.Code, certain bool, cause, fix string) Outage {
@@ -32,7 +32,7 @@ type ServicePort struct {
 	*Evaluator
 	service  *model.Service
 	port     model.Port
-	backends []engineView // one view per backend, with no client set; empty unless policies isolate every backend
+	backends []engineView // empty unless policies restrict ingress to every backend
 }
 
 // ServicePort returns the checks for one port of a Service. It reads the backend pods only if the namespace has
@@ -45,7 +45,8 @@ func (e *Evaluator) ServicePort(s *model.Service, port model.Port) ServicePort {
 
 	e.preferPodsOf(s)
 	var backends []engineView
-	// Leave p.backends empty, which disables all checks, if any backend is no pod or is selected by no policy.
+	// If any backend is not a pod or has no ingress policy, it admits every client. Return without backends then, so that
+	// no check reports an outage.
 	for b := range s.Backends(port.Name, port.Protocol) {
 		if b.Pod == "" || b.Addr.Port() == 0 {
 			return p
@@ -87,11 +88,12 @@ func (p ServicePort) reasonIfClientDenied(client flowPeer) (because string) {
 	return p.reasonIfAllBackendsDenied(func(v engineView) netpol.Decision { return p.decideIngress(client, v) })
 }
 
-// decideIngress decides whether a client may reach a backend. The result is a denial only if every view is denied.
+// decideIngress decides whether a client may reach a backend. Policy engines may see different source addresses, so the
+// client counts as denied only if all of these are denied.
 func (p ServicePort) decideIngress(client flowPeer, v engineView) netpol.Decision {
 	views := p.ingressViews(flow{from: p.withAddress(client, v.to.Addrs.Addr().Is6()), to: v.to, port: v.port})
 	d := netpol.Decision{Allowed: netpol.Yes}
-	for _, v := range views { // an engine may see any of them
+	for _, v := range views {
 		d = netpol.Decide(p.candidatePolicies(v.to.Pod), netpol.Ingress, v.connection(p.port.Protocol))
 		if d.Allowed != netpol.No {
 			break
@@ -149,11 +151,10 @@ func anyClientOutsideNamespace() flowPeer {
 	return flowPeer{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{Namespace: "another one"}}, isAnyClient: true}
 }
 
-// DeniesExistingPods returns an Outage if the rules for this port select only pods that do not exist. In a live cluster
-// such pods may appear later, for example from a CronJob, so there it also requires an existing pod with a similar
-// label.
+// DeniesExistingPods returns an Outage if the rules for this port admit only pods that do not exist. In a live cluster
+// such pods may appear later, for example from a CronJob. There it reports an Outage only if the selector looks like a
+// typo for an existing pod's label.
 func (p ServicePort) DeniesExistingPods() Outage {
-	// Continue only if the policies deny all clients outside the Service's namespace.
 	if p.reasonIfClientDenied(anyClientOutsideNamespace()) == "" {
 		return Outage{}
 	}
@@ -194,9 +195,9 @@ func nearlySelects(s model.Selector, labels map[string]string) bool {
 	})
 }
 
-// DeniesProxy returns an Outage if the proxy of an Ingress or a route may not reach the backends. Except for the
-// built-in proxy of `minato up`, a proxy is assumed to be any pod in another namespace. Nothing is reported if
-// mayShareNamespace says that it may run in the Service's namespace.
+// DeniesProxy returns an Outage if the policies keep the Ingress or Gateway proxy from reaching the backends. Outside
+// `minato up`, the proxy's labels are unknown, so it reports an Outage only if all other namespaces are denied and
+// mayShareNamespace rules out that the proxy runs in the Service's own.
 func (p ServicePort) DeniesProxy(mayShareNamespace func() bool) Outage {
 	if p.cluster.PolicyEngine != nil {
 		if because := p.reasonIfClientDenied(p.builtinProxy("")); because != "" {
@@ -207,7 +208,7 @@ func (p ServicePort) DeniesProxy(mayShareNamespace func() bool) Outage {
 	}
 
 	because := p.reasonIfClientDenied(anyClientOutsideNamespace())
-	// DeniesAll is reported separately, for the Service.
+	// If all clients are denied, DeniesAll reports that instead.
 	if because == "" || p.DeniesAll().Code != "" || mayShareNamespace() {
 		return Outage{}
 	}
@@ -241,7 +242,7 @@ func (p ServicePort) DeniesAPIServer() Outage {
 }
 
 // DeniesExternalClients returns an Outage if the port is exposed outside the cluster, but its pods admit no external
-// client. The port is exposed through a load balancer or a NodePort or, if routed is set, a TCPRoute or UDPRoute.
+// client. routed says that a TCPRoute or UDPRoute exposes the port. Otherwise it needs a load balancer or a NodePort.
 func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 	if len(p.backends) == 0 || (!routed && !isExposedExternally(p.service)) {
 		return Outage{}
@@ -265,7 +266,7 @@ func (p ServicePort) DeniesExternalClients(routed bool) Outage {
 		return Outage{}
 	}
 
-	// Some external client is allowed. But a masqueraded client has its entry node's address, which may be denied.
+	// The policies allow some external address. But after SNAT the pods see a node's address, which may be denied.
 	because := p.reasonIfAllBackendsDenied(func(v engineView) netpol.Decision {
 		for n := range p.cluster.Snapshot.Nodes() { // checking one other node is enough
 			if n.Name != v.to.node {

@@ -12,8 +12,8 @@ import (
 	"minato/internal/text/typo"
 )
 
-// findNearMatch checks whether a selector matches no pod in a namespace. If so, matchesNone is true, and nearMatch
-// describes a workload with a similar label, if there is one.
+// findNearMatch looks for a typo in a selector that matches no pod of a namespace. nearMatch describes a workload with
+// a similar label, or is empty. matchesNone is true only if the selector is known to match no pod.
 func (e *Evaluator) findNearMatch(s model.Selector, namespace string) (nearMatch string, matchesNone bool) {
 	var needed []string
 	for _, label := range requiredLabels(s) {
@@ -38,8 +38,8 @@ func (e *Evaluator) findNearMatch(s model.Selector, namespace string) (nearMatch
 	return "", true
 }
 
-// findMisspelledLabel returns, as key=value, the label that differs only by a typo from the one that a selector
-// requires. It returns "" unless exactly one required label is missing.
+// findMisspelledLabel handles a selector that misses a pod by exactly one label. If the pod has that label with a
+// different spelling, it returns the pod's version as key=value, and otherwise "".
 func findMisspelledLabel(s model.Selector, labels map[string]string) string {
 	missed := slices.DeleteFunc(requiredLabels(s), func(l [2]string) bool { return labels[l[0]] == l[1] })
 	if len(missed) != 1 {
@@ -103,8 +103,8 @@ func (e *Evaluator) findMisspelledSelectors(p model.NetworkPolicy) (mistakes []M
 	return mistakes
 }
 
-// diagnoseUnmatchedPolicy finds a policy whose podSelector matches no pod, and that would allow a denied connection if
-// it selected the subject pod.
+// diagnoseUnmatchedPolicy looks for a policy that would allow a denied connection, but whose podSelector matches no pod
+// at all. That policy was probably meant to select the subject pod.
 func (e *Evaluator) diagnoseUnmatchedPolicy(d netpol.Direction, subject *netpol.Pod,
 	allows func([]model.NetworkPolicy) bool) model.Finding {
 	policies := e.policiesIn(subject.Namespace)

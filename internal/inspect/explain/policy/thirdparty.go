@@ -60,8 +60,9 @@ func (e *Evaluator) isProxiedByCilium(r *explain.Result) bool {
 	return e.usesCilium() && strings.Contains(class, "cilium")
 }
 
-// endpointSeenFrom returns p's endpoint, with the Cilium entities (world, host, remote-node and so on) that p belongs
-// to. The entities are relative to the node of the other peer. Tristate values are ordered: No < Unknown < Yes.
+// endpointSeenFrom returns p's endpoint along with the Cilium entities that p belongs to, such as world or host.
+// Whether p is "host" or "remote-node" depends on the node of the other peer. min and max below rely on the order No <
+// Unknown < Yes.
 func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	const unknown = netpol.Unknown
 	endpoint := p.Endpoint
@@ -108,8 +109,8 @@ func (p flowPeer) endpointSeenFrom(other flowPeer) netpol.Endpoint {
 	return endpoint
 }
 
-// FindUnevaluatedPolicy returns the name of a third-party policy that may allow connections in a namespace through a
-// rule that minato does not evaluate. If a kind of policy could not be listed, it names that kind.
+// FindUnevaluatedPolicy returns the name of a third-party policy that may allow connections in a namespace, by a rule
+// that minato cannot evaluate. If some kind of policy could not be listed at all, it returns that kind instead.
 func (e *Evaluator) FindUnevaluatedPolicy(namespace string) (string, bool) {
 	if kinds := e.cluster.ThirdParty.UnreadPolicies; len(kinds) > 0 && !e.cluster.IsInstance {
 		return "a " + kinds[len(kinds)-1], true
@@ -140,7 +141,7 @@ func (p *policyCheck) noteThirdPartyPolicies(reached bool) {
 			kinds[0]).Fixf("use an account that may, or try --probe"))
 	}
 
-	// Under `minato up`, name one ignored policy: of the client's namespace, the Service's, or the whole cluster ("").
+	// `minato up` ignores third-party policies, so point one out. The namespace "" holds the cluster-wide ones.
 	for _, namespace := range []string{p.result.From.Namespace, explain.ParseObjectName(p.result.Service).Namespace, ""} {
 		if policies := p.ThirdParty.Policies[namespace]; p.IsInstance && len(policies) > 0 {
 			p.result.Notef("%s", NotEnforcedFinding(policies[0]))

@@ -18,8 +18,8 @@ func (p *policyCheck) probeAdvice() string {
 	return "try the real connection with --probe"
 }
 
-// recordPossibleDenial records why a direction may be denied although no policy is known to deny it. The reason is
-// reported only if the connection is delivered.
+// recordPossibleDenial handles a flow that no policy is known to deny. If missing facts or unsupported rules could
+// still deny it, it records why. The user sees this only if the connection is otherwise delivered.
 func (p *policyCheck) recordPossibleDenial(step string, eval evaluation, protocol model.Protocol) {
 	if (step == explain.StepDNS && protocol != model.UDP) || len(eval.candidates) == 0 {
 		return
@@ -51,11 +51,13 @@ func (p *policyCheck) setPossibleDenial(fix, format string, args ...any) {
 	p.possibleDenial = cmp.Or(p.possibleDenial, finding)
 }
 
-// checkPathToUnknownProxy records a policy that may block the client from reaching a proxy whose address is unknown.
+// checkPathToUnknownProxy handles a proxy whose address is unknown. It records a possible denial if a policy may keep
+// the client from reaching that proxy.
 func (p *policyCheck) checkPathToUnknownProxy(client flowPeer) {
 	var names []string
 	if client.Pod != nil {
-		// Port 1 represents any port: the proxy's ports are unknown, and a rule for DNS alone must not count.
+		// The proxy's port is unknown, so test the arbitrary port 1. A rule for specific ports, such as DNS, then does not
+		// match.
 		c := netpol.Connection{From: client.Endpoint, To: netpol.Endpoint{Pod: &netpol.Pod{}}, Port: 1, Protocol: p.protocol}
 		if d := netpol.Decide(p.candidatePolicies(client.Pod), netpol.Egress, c); d.Allowed != netpol.Yes {
 			names = append(names, describePolicies(d.Policies))
@@ -76,7 +78,7 @@ func (p *policyCheck) checkPathToUnknownProxy(client flowPeer) {
 	}
 }
 
-// mayDenySomePod reports whether an unevaluated rule of the policy may deny traffic with some pod, at any port.
+// mayDenySomePod reports whether the policy has a deny rule that minato cannot evaluate and that may apply to a pod.
 func mayDenySomePod(p model.NetworkPolicy) bool {
 	pod := flowPeer{Endpoint: netpol.Endpoint{Pod: &netpol.Pod{}}}.endpointSeenFrom(flowPeer{})
 	matches := func(peer model.PolicyPeer) bool { return pod.MatchesPeer(peer, p.Namespace) != netpol.No }
@@ -85,7 +87,8 @@ func mayDenySomePod(p model.NetworkPolicy) bool {
 	})
 }
 
-// checkDenialCertainty marks a denial as uncertain if, for every denied direction, an unevaluated rule may allow it.
+// checkDenialCertainty marks the verdict as unknown if rules that minato cannot evaluate may override the denial. If
+// both egress and ingress are denied, both need such a rule.
 func (p *policyCheck) checkDenialCertainty(d *denial) {
 	for _, eval := range d.evaluations {
 		p.noteAssumedAddressRange(eval, d.protocol)
@@ -99,7 +102,7 @@ func (p *policyCheck) checkDenialCertainty(d *denial) {
 	}
 }
 
-// noteAssumedAddressRange notes the range that was assumed for the peer's address, if the decision depends on it.
+// noteAssumedAddressRange adds a note if the decision depends on a guess that the peer's IP is private or public.
 func (p *policyCheck) noteAssumedAddressRange(eval evaluation, protocol model.Protocol) {
 	if len(eval.Policies) == 0 || p.BulkMode {
 		return
@@ -112,7 +115,7 @@ func (p *policyCheck) noteAssumedAddressRange(eval evaluation, protocol model.Pr
 		netpol.Public:  "assuming that " + peer.Name + " has a public address",
 	}[peer.AssumedRange]
 
-	// peer points into c. Remove the assumption there, and see whether the decision changes.
+	// Decide again without the guess. Changing peer changes c.
 	peer.AssumedRange = netpol.Anywhere
 	dependsOnRange := note != "" && netpol.Decide(eval.candidates, eval.direction, c).Allowed != eval.Allowed
 	if dependsOnRange && !slices.Contains(p.result.Notes, note) {

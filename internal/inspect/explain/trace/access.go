@@ -30,12 +30,13 @@ func (s clientSource) isDeniedBy(access *model.AccessControl) bool {
 		return false
 	}
 
-	// An entry for only a part of the range may admit some of its addresses.
+	// The first address of s is rejected. But if a list entry covers only part of s, other addresses may be admitted.
 	coversPart := func(p netip.Prefix) bool { return p.Bits() > s.Bits() && p.Overlaps(s.Prefix) }
 	return !slices.ContainsFunc(slices.Concat(access.Allow, access.Deny), coversPart)
 }
 
-// sourcesAtProxy returns the client address as each proxy sees it. An unknown address is an invalid prefix.
+// sourcesAtProxy returns the client's source address as each Ingress proxy sees it. If an address is unknown, its entry
+// has an invalid prefix.
 func (t *trace) sourcesAtProxy() (sources []clientSource) {
 	hostPrefix := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	ipv6 := cmp.Or(t.result.Addr.Addr(), t.from.Addr).Is6()
@@ -46,7 +47,7 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 	if t.FromManifests && t.from.Kind != explain.FromLAN {
 		return []clientSource{{}}
 	}
-	// The client is any pod of node n, so use the node's whole pod range.
+	// The query names no client pod, so the source may be any address in the pod CIDR of node n.
 	if n != nil && t.from.Assumed && (!t.APIOnly || t.LocalDNS) {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Addr().Is6() == ipv6 {
@@ -68,7 +69,7 @@ func (t *trace) sourcesAtProxy() (sources []clientSource) {
 		return sources
 	}
 
-	// The trace started at the controller and has no backends. Infer the source from the controller's Service.
+	// The trace skipped the path to the Ingress controller, so infer the source from the controller's Service.
 	svc := t.controllerService
 	node := t.DefaultNode()
 	masquerades := svc != nil && svc.ExternalTrafficPolicy == model.Cluster && svc.Type == model.TypeLoadBalancer
@@ -91,7 +92,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 	needsLogin := access.Basic != nil || access.External != nil
 	sources := t.sourcesAtProxy()
 	denied := slices.DeleteFunc(slices.Clone(sources), func(s clientSource) bool { return !s.isDeniedBy(access) })
-	// Quote the list that decides: the denylist if it contains the client or stands alone, and else the allowlist.
+	// The message quotes the allowlist, unless that is empty or the client is on the denylist.
 	listsText := "the denylist has " + explain.Join(access.Deny)
 	if len(access.Allow) > 0 && (len(denied) == 0 || !model.PrefixesContain(access.Deny, denied[0].Addr())) {
 		listsText = "the allowlist admits only " + explain.Join(access.Allow)
@@ -114,7 +115,7 @@ func (t *trace) checkAccess(rule *table.Rule) {
 		r.Notef("clients must log in")
 	}
 
-	// No source is known to be denied. If the source is uncertain, keep the finding in case a probe gets a 403.
+	// The client seems to be admitted. If its address is uncertain, save the finding to explain a 403 during --probe.
 	if len(denied) == 0 {
 		if listsText != "" {
 			r.Notef("%s", listsText)

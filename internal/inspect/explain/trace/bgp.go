@@ -19,7 +19,7 @@ func (t *trace) bgpEntryNode(
 	why, advice := t.LoadBalancers().DiagnoseUnadvertised(svc, announcement.Addr, routing)
 	t.result.Advice = append(t.result.Advice, advice...)
 
-	// Prefer layer 2 if it works, or if a node announces the address there and no BGP route is usable.
+	// Trace the layer 2 path (ARP or NDP) instead if that path works, or if it is configured and BGP has no usable route.
 	usable := routing.UsableEntries()
 	routing.OnLAN = t.LoadBalancers().ReachesLAN(svc, announcement) || (announcement.Node != "" && len(usable) == 0)
 	if routing.OnLAN {
@@ -57,10 +57,10 @@ func (t *trace) bgpEntryNode(
 
 func restartsGracefully(p model.BGPPeer) bool { return p.Session.GracefulRestart }
 
-// rankEntryNode ranks an entry node; a router most likely uses the node with the lowest rank. An established session counts
-// most, then a Ready node, then a node that is not draining.
+// rankEntryNode estimates how likely a router is to use a node: the lower the rank, the more likely. An established BGP
+// session matters most, then that the node is Ready, then that it is not draining.
 func (t *trace) rankEntryNode(e explain.EntryNode) (rank int) {
-	// Each flaw is one bit of the rank, and the first is the most significant.
+	// Build a 3-bit number. A missing session adds 4, a node that is not Ready adds 2, and draining adds 1.
 	for _, worse := range []bool{!e.HasSession(explain.SessionUp), !t.Snapshot.NodeByName(e.Node).Ready, e.Draining} {
 		rank *= 2
 		if worse {
@@ -88,7 +88,7 @@ func (t *trace) checkRouterPath(addr netip.Addr, entry explain.EntryNode) {
 		}
 	}
 
-	// MetalLB advertises here, and it skips nodes with the label exclude-from-external-load-balancers.
+	// No minato agent is known, so assume MetalLB. It skips nodes with the label exclude-from-external-load-balancers.
 	if t.APIOnly && !t.LocalDNS && !t.Snapshot.AgentsKnown() && t.Snapshot.NodeByName(entry.Node).NoLoadBalancers {
 		t.result.AddDoubt(model.AddressUnreachable.Findingf("all nodes have the %s, so MetalLB does not advertise %s",
 			announce.ExcludedByLabel, addr).

@@ -46,7 +46,7 @@ func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, 
 	}
 
 	t.applyPolicies()
-	if t.targetPortService == nil { // a wrong targetPort is reported once, for its Service
+	if t.targetPortService == nil { // a wrong targetPort is reported for the Service, not for each caller
 		t.checkBackendPorts()
 	}
 
@@ -57,7 +57,7 @@ func (tr Tracer) Trace(from model.Pod, to explain.Destination) (explain.Result, 
 // maxSampledBackends is the number of backends per Service that a Tracer checks.
 const maxSampledBackends = 3
 
-// sampleBackends returns the first, the middle and the last backend, which are likely to differ if any do.
+// sampleBackends returns the first, the middle and the last backend as a sample of the whole list.
 func sampleBackends(backends []*model.Backend) []*model.Backend {
 	if len(backends) <= maxSampledBackends {
 		return backends

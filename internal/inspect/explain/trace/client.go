@@ -18,7 +18,7 @@ type client struct {
 	// entryNode is the node that receives the connection from another node or through a route. It is nil if the
 	// connection starts at Origin.
 	entryNode *model.Node
-	// skipKernelState is set if the user asked about a different connection. No kernel state is read for this one.
+	// skipKernelState is set for secondary traces, such as that of a DNS query, which do not read the kernel's rules.
 	skipKernelState bool
 }
 
@@ -57,9 +57,8 @@ func (c client) sourceAtBackend(
 	ownAddr := c.ownAddr(backend.Is6())
 	local := c.startsOn(node)
 	switch {
-	case slices.Contains(node.Addrs, backend): // replies pass through the node anyway
+	case slices.Contains(node.Addrs, backend): // the backend is the node itself, so no SNAT is needed
 		return c.describeAddr(backend.Is6()), explain.SourceUnchanged
-	// A node's own connection already has the node's address, which is returned below.
 	case c.Kind == explain.FromNode && local:
 		why = explain.SourceUnchanged
 	case ownAddr == backend && c.masqueradesHairpin(svc, node, backend):
@@ -78,7 +77,7 @@ func (c client) sourceAtBackend(
 		return c.describeAddr(backend.Is6()), explain.SourceUnchanged
 	}
 
-	// In the cases that get here, the backend sees the node's address, unless the nodes are behind another NAT.
+	// The backend sees the node's address. An external backend may see that of a NAT gateway in front of the nodes.
 	nodeAddr := node.Addr(backend.Is6())
 	if c.cluster.IsOutsideCluster(backend) {
 		if exit := c.egressAddr(node, backend); exit != nodeAddr {
@@ -92,9 +91,9 @@ func (c client) sourceAtBackend(
 	return nodeAddr.String(), why
 }
 
-// masqueradesHairpin reports whether a node masquerades connections from the endpoint addr to itself. A node keeps one
-// set of hairpin addresses for all Services, so every Service counts. The Service in likely is checked first, to avoid
-// the full search.
+// masqueradesHairpin reports whether node n masquerades connections from the endpoint addr back to itself. Any Service
+// with that endpoint can cause this, because a node has a single set of hairpin addresses. The Service checkFirst
+// usually decides it, which avoids searching all Services.
 func (c client) masqueradesHairpin(checkFirst *model.Service, n *model.Node, addr netip.Addr) bool {
 	hasHairpinIP := func(s *model.Service) bool {
 		for b := range s.AllBackends() {
@@ -135,8 +134,8 @@ func (c client) egressAddr(n *model.Node, to netip.Addr) netip.Addr {
 	return cmp.Or(c.cluster.Nodes.EgressAddr(to), n.Addr(to.Is6()))
 }
 
-// passesProxySourceRanges applies the loadBalancerSourceRanges of the Ingress proxy's Service to a client that reaches the
-// proxy with its own address. If the proxy refuses the client, it sets the verdict and returns false.
+// passesProxySourceRanges applies the loadBalancerSourceRanges of the Ingress proxy's Service to a client that reaches
+// the proxy with its own address. If the proxy refuses the client, it sets the verdict and returns false.
 func (c client) passesProxySourceRanges(r *explain.Result, class string) bool {
 	svc := c.cluster.Snapshot.Service(model.ClassService(class))
 	if svc == nil || len(svc.SourceRanges) == 0 {

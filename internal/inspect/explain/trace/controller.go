@@ -21,8 +21,8 @@ func (t *trace) followRequestAtPod(p model.Pod) {
 	}
 }
 
-// failIfNoIngressController handles a request to a port where nothing listens. If the request matches an Ingress that no
-// controller serves, it sets the verdict and returns true.
+// failIfNoIngressController handles a request to a port where nothing listens. If the request matches an Ingress that
+// no controller serves, it sets the verdict and returns true.
 func (t *trace) failIfNoIngressController() bool {
 	if !t.APIOnly || t.to.URL == nil || t.to.URL.Port() != "" {
 		return false
@@ -85,7 +85,6 @@ func (t *trace) checkController(rule *table.Rule) bool {
 			strings.Join(ing.IgnoredAnnotations, ", ")).Fixf("use the annotations of that controller"))
 	}
 
-	// Find the controller's Service, preferably one that has the address of the Ingress.
 	var proxySvc *model.Service
 	for s := range t.Snapshot.Services() {
 		if t.Ingresses().IsControllerService(s, ing) && (proxySvc == nil || cause.SharesAddress(s, ing)) {
@@ -97,7 +96,7 @@ func (t *trace) checkController(rule *table.Rule) bool {
 	if proxySvc != nil && !t.recordProxyPods(proxySvc) {
 		return false
 	}
-	// Without a port in the result, the trace has started at the controller and skipped the path to it.
+	// The result has no destination port if the trace skipped the path to the controller. Check that path now.
 	if t.result.Addr.Port() == 0 {
 		t.controllerService = proxySvc
 		t.checkPathToController(ing, proxySvc)
@@ -109,7 +108,7 @@ func (t *trace) checkController(rule *table.Rule) bool {
 // connection and returns false.
 func (t *trace) recordProxyPods(proxySvc *model.Service) (ready bool) {
 	for b := range proxySvc.AllBackends() {
-		// A Gateway's proxies under `minato up` do not run in pods, so their endpoints name none.
+		// The proxies of minato's own Gateways need not run in pods, so a ready endpoint without a pod counts too.
 		ready = ready || (b.Ready && (b.Pod != "" || proxySvc.GatewayUID != ""))
 		if b.Ready && b.Pod != "" && !slices.Contains(t.result.HTTP.Proxies, b.Pod) {
 			t.result.HTTP.Proxies = append(t.result.HTTP.Proxies, b.Pod)
@@ -139,16 +138,17 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 	host := t.to.URL.Hostname()
 	t.result.Uncheckedf("the way from the client to the Ingress controller: DNS for %s, load balancer and firewalls", host)
 	lacksAddress := proxySvc != nil && len(proxySvc.LoadBalancerAddrs)+len(proxySvc.LoadBalancerHosts) == 0
-	// Without a load balancer address, ports 80 and 443 need hostNetwork, a hostPort or an externalIP.
+	// A controller without a load balancer address is reachable at ports 80 and 443 only through hostNetwork, a hostPort
+	// or an externalIP.
 	if lacksAddress && t.from.Kind == explain.FromLAN {
-		// IsControllerService has made sure that port 80 exists.
+		// The index is valid: IsControllerService accepts only Services that have port 80.
 		p := proxySvc.Ports[slices.IndexFunc(proxySvc.Ports, func(p model.Port) bool { return p.Port == 80 })]
 		pods, _ := t.Pods.SelectedPods(proxySvc.Name.Namespace, proxySvc.Selector)
 		onNodes := func(p model.Pod) bool { return p.HostNetwork || len(p.HostPorts) > 0 }
 		external := func(f model.Frontend) bool { return f.Kind == model.ExternalIP }
 		if t.to.URL.Port() == "" && !slices.ContainsFunc(pods, onNodes) &&
 			!slices.ContainsFunc(proxySvc.Frontends, external) {
-			t.result.Doubt = "" // replace the doubt about the missing Ingress address with its cause
+			t.result.Doubt = "" // the finding below is more precise than "the Ingress has no address"
 			t.result.AddDoubt(model.AddressMissing.Findingf(
 				"Service %s of the controller has no load balancer address, so it answers only at "+
 					"NodePorts, not at ports 80 and 443", proxySvc.Name).
@@ -175,7 +175,7 @@ func (t *trace) checkPathToController(ing *model.Ingress, proxySvc *model.Servic
 	}
 }
 
-// noteConflictingIngresses names the Ingresses that lose the host and path of a route to an older one.
+// noteConflictingIngresses adds a note for each other Ingress that has the same host and path as the winning rule.
 func (t *trace) noteConflictingIngresses(winner *table.Rule) {
 	for ing := range t.Snapshot.Ingresses() {
 		for _, rule := range ing.Rules {
@@ -210,9 +210,9 @@ func (t *trace) recordBackendPath(rule *table.Rule) {
 	}
 }
 
-// noteOtherIngressClasses names the Services of other IngressClasses that serve the request's host. class is the class that
-// the request has reached. If it serves the host too (hostServed), the others get a note. Otherwise the user is advised
-// to connect to them.
+// noteOtherIngressClasses tells the user about other IngressClasses that have rules for the request's host, at another
+// address. class is the IngressClass that the request has reached. If that class has no rules for the host (hostServed
+// is false), the user is advised to connect to the other address.
 func (t *trace) noteOtherIngressClasses(class string, hostServed bool) {
 	for _, other := range t.Ingresses().ClassesServingHost(t.to) {
 		if other == class {
@@ -233,8 +233,9 @@ func (t *trace) noteOtherIngressClasses(class string, hostServed bool) {
 	}
 }
 
-// checkIngressAddress adds a doubt if the Ingress has the address of proxySvc, but the request came through a different
-// Service. With API access alone, the address is the only hint at which classes a proxy serves.
+// checkIngressAddress adds a doubt if the request seems to have reached the wrong Ingress controller: the status of the
+// Ingress has the address of proxySvc, but the request came through another Service. Only this address shows which
+// controller serves the Ingress.
 func (t *trace) checkIngressAddress(ing *model.Ingress, proxySvc *model.Service) {
 	if t.reachedProxyService == nil || proxySvc == nil {
 		return
@@ -248,8 +249,8 @@ func (t *trace) checkIngressAddress(ing *model.Ingress, proxySvc *model.Service)
 	}
 }
 
-// reachedIngressClass returns the IngressClass whose dedicated address the connection has reached, or "" for the shared
-// address.
+// reachedIngressClass returns the IngressClass whose own address the connection has reached. It returns "" for the
+// address that all other classes share.
 func (t *trace) reachedIngressClass() string {
 	if t.reachedProxyService == nil {
 		return ""

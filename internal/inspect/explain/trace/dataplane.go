@@ -46,7 +46,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 
 	t.noteNodesWithoutAgent(frontend)
 	node := t.translatingNode(svc, frontend)
-	// The connection reaches no node. The Service may still belong to a Gateway, which can explain why.
+	// The connection reaches no node. If the Service belongs to a Gateway, an invalid listener may be the reason.
 	if node == nil {
 		if t.result.Verdict == "" {
 			t.result.Drop(model.NodeUnavailable, "no node is known that would answer at %s", t.result.Addr)
@@ -56,7 +56,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		return
 	}
 
-	if !t.APIOnly && t.Snapshot.LacksAgent(node.Name) { // in an APIOnly cluster, another proxy may run there
+	if !t.APIOnly && t.Snapshot.LacksAgent(node.Name) { // with APIOnly, a node without minato may run kube-proxy
 		t.result.Drop(model.NodeUnavailable, "node %s is only an object in the API, so nothing forwards connections there",
 			node.Name)
 		t.result.Advise("use one of the nodes that `minato node list` shows")
@@ -82,7 +82,7 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 		t.compareWithKernelRules(svc, frontend, node, scope)
 	}
 
-	// The connection has reached the backends. Continue only if they are Ingress proxies.
+	// The connection has reached the backends. If they are Gateway or Ingress proxies, follow the request further.
 	t.targetPortService = targetPortService(svc, frontend)
 	if t.BulkMode || t.followGatewayService(svc, frontend) || !t.Ingresses().IsProxyService(svc) {
 		return
@@ -91,8 +91,10 @@ func (t *trace) followFrontend(svc *model.Service, frontend model.Frontend) {
 	t.reachedProxyService = svc
 	masqueraded := slices.ContainsFunc(t.result.Backends,
 		func(c explain.Backend) bool { return c.SourceReason != explain.SourceUnchanged })
-	// For load balancer addresses, passesSourceRanges has applied the source ranges already.
-	proxyChecksSource := frontend.Kind != model.LoadBalancer && !masqueraded && t.result.Verdict == explain.Delivered
+	// At a load balancer address, the kernel enforces loadBalancerSourceRanges. At other addresses the proxy does, but
+	// only if it sees the client's own IP.
+	reachesProxyWithOwnIP := !masqueraded && t.result.Verdict == explain.Delivered
+	proxyChecksSource := frontend.Kind != model.LoadBalancer && reachesProxyWithOwnIP
 	if proxyChecksSource && !t.from.passesProxySourceRanges(t.result, t.reachedIngressClass()) {
 		return
 	}
@@ -199,7 +201,7 @@ func (t *trace) translatingNode(svc *model.Service, f model.Frontend) *model.Nod
 }
 
 // passesSourceRanges applies loadBalancerSourceRanges, and drops the connection if they exclude the client. The ranges
-// apply only to load balancer addresses, but also to clients inside the cluster.
+// protect only the load balancer address. There they apply to all clients, even those inside the cluster.
 func (t *trace) passesSourceRanges(svc *model.Service, f model.Frontend) bool {
 	ranges := svc.AllowedSourceRanges(f, nil)
 	if len(ranges) == 0 {
@@ -228,18 +230,18 @@ func (t *trace) passesSourceRanges(svc *model.Service, f model.Frontend) bool {
 	return false
 }
 
-// addDirectBackend adds a backend that the client reaches without passing a frontend of its Service. If the address is
-// outside the pod ranges, the connection is traced further, because another Service may answer there.
+// addDirectBackend adds a backend that the client connects to directly, such as a pod of a headless Service. An address
+// outside the pod CIDRs may belong to another Service, so the trace continues there.
 func (t *trace) addDirectBackend(addr netip.AddrPort, b *model.Backend) {
 	backend := t.endpoints.DescribeBackend(addr, b)
 	backend.Source = t.from.describeAddr(addr.Addr().Is6())
 	backend.SourceReason = explain.SourceUnchanged
 
-	// Follow the address only for the original connection (hops is 0), which keeps this from recursing.
+	// Only the first connection of a query (hopCount 0) is traced further, which prevents endless recursion.
 	if !t.InPodRange(addr.Addr()) && addr.Port() != 0 && t.hopCount == 0 {
 		canReadSockets, _ := t.Nodes.CanReadSockets()
 		next, err := t.traceNextConnection(client{Origin: t.from.Origin, cluster: t.Cluster}, addr, t.to.Protocol)
-		// Without the node's sockets, the verdict for a hostNetwork pod would only be a guess.
+		// Use the outcome of that trace, unless the backend is a hostNetwork pod whose sockets cannot be read.
 		if err == nil && (b.Pod == "" || next.Service != "" || canReadSockets) {
 			backend.Verdict = next.Verdict
 			backend.OnwardPath = next.Reason
@@ -295,7 +297,8 @@ func adviseExternalAddresses(r *explain.Result, s *model.Service) {
 	}
 }
 
-// addBackendRefEndpoints adds the EndpointSlices of the Services to which the kernel forwards a port of a Gateway.
+// addBackendRefEndpoints adds the endpoints of the backendRefs of a TCPRoute or UDPRoute, if s is the Service of a
+// Gateway. The kernel forwards such a port straight to those endpoints.
 func (t *trace) addBackendRefEndpoints(s *model.Service, f model.Frontend) {
 	for _, share := range s.Shares[f.PortName] {
 		if share.Target != nil {
@@ -305,8 +308,8 @@ func (t *trace) addBackendRefEndpoints(s *model.Service, f model.Frontend) {
 	}
 }
 
-// setWeightedVerdict sets the verdict for a Gateway port whose traffic the kernel splits by weight, and the probability
-// of each backend.
+// setWeightedVerdict sets the verdict and each backend's probability for a TCPRoute or UDPRoute, whose traffic the
+// kernel splits by weight.
 func (t *trace) setWeightedVerdict(svc *model.Service, f model.Frontend, node *model.Node) {
 	r := t.result
 	failedFraction := 0.0
@@ -318,7 +321,7 @@ func (t *trace) setWeightedVerdict(svc *model.Service, f model.Frontend, node *m
 			probability[b.Addr.String()] += share.Fraction / float64(len(share.Backends))
 		}
 
-		// A share with a weight but without backends fails its fraction of the traffic.
+		// If a backendRef has a weight but no endpoints, its fraction of the traffic fails.
 		if len(share.Backends) > 0 || share.Weight == 0 {
 			continue
 		}

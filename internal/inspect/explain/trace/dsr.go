@@ -37,8 +37,8 @@ func (t *trace) queryDSR(svc *model.Service, f model.Frontend, node *model.Node)
 	}
 }
 
-// followDSRShares traces the connection on each node that gets a DSR share. Each of them selects backends as with
-// externalTrafficPolicy Local.
+// followDSRShares traces the connection on each node to which direct server return may forward it. Each such node uses
+// only its local backends, as with externalTrafficPolicy: Local.
 func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 	r := t.result
 	r.Policy = model.Local.String()
@@ -49,11 +49,11 @@ func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 	var failed *explain.Result
 	for i, share := range r.DSR.Shares {
 		node := cmp.Or(t.Snapshot.NodeByName(share.Node), &model.Node{Name: share.Node})
-		// Trace each node in a copy with a result of its own, and merge that result afterwards.
+		// Give each node a separate result, and merge it into r afterwards.
 		nodeTrace := *t
 		nodeTrace.result = &explain.Result{From: r.From, Addr: r.Addr, Service: r.Service}
 		nodeTrace.selectBackends(svc, f, node, model.Outside)
-		if i < explain.MaxLines { // on a cluster, each node costs a request
+		if i < explain.MaxLines { // reading a node's kernel rules may cost a network request
 			nodeTrace.compareWithKernelRules(svc, f, node, model.Outside)
 		} else {
 			r.Uncheckedf("the kernels of more than %d nodes; `minato diff` compares all", explain.MaxLines)
@@ -70,7 +70,7 @@ func (t *trace) followDSRShares(svc *model.Service, f model.Frontend) {
 		r.Uncheckedf("whether switches and hypervisors let all these nodes reply from %s", f.Addr.Addr())
 	}
 
-	// A failing node is only a doubt as long as some backend still receives connections.
+	// If a node fails but others still deliver, report a doubt. If no backend is left, the connection fails.
 	switch {
 	case failed == nil:
 	case slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered }):
@@ -107,17 +107,17 @@ func mergeNodeResult(r, node *explain.Result, fraction float64) {
 	r.Counters.Dropped += node.Counters.Dropped
 }
 
-// addDSRExclusions lists the endpoints that no node has selected. With DSR, being on another node does not exclude an
-// endpoint, so it reports the real reason instead.
+// addDSRExclusions lists the endpoints that get no connections under direct server return, with the reason. The usual
+// reason, "on another node", is replaced, because DSR does forward to other nodes.
 func (t *trace) addDSRExclusions(svc *model.Service, f model.Frontend) {
-	// With policy Local, selecting for a nil node excludes every endpoint. Skip those that some node has selected.
+	// Given a nil node, Select treats no endpoint as local, so Excluded lists all endpoints.
 	for _, endpoint := range model.Select(svc, f, nil, model.Outside).Excluded {
 		excluded := t.endpoints.DescribeExcluded(endpoint)
 		i := slices.IndexFunc(t.result.DSR.Excluded, func(n explain.ExcludedNode) bool { return n.Node == excluded.Node })
 		switch {
 		case slices.ContainsFunc(t.result.Backends, func(c explain.Backend) bool { return c.Addr == excluded.Addr }):
 			continue
-		case endpoint.Reason != model.OtherNode: // this is already the real reason
+		case endpoint.Reason != model.OtherNode: // keep that reason
 		case endpoint.Backend.Terminating:
 			excluded.Reason = model.Terminating.String()
 		case !endpoint.Backend.Ready:
@@ -131,8 +131,8 @@ func (t *trace) addDSRExclusions(svc *model.Service, f model.Frontend) {
 	}
 }
 
-// suggestDSR suggests direct server return if it would send connections to endpoints that get none now. The suggestion
-// is a note and not advice, because advice would be shown as the fix if a probe then fails.
+// suggestDSR suggests direct server return if that would let the endpoints on other nodes receive connections too. It
+// adds a note, because advice would be shown as the fix if --probe finds a failure later.
 func (t *trace) suggestDSR() {
 	r := t.result
 	fromLANToBalancer := r.From.Kind == explain.FromLAN && r.Kind == model.LoadBalancer.String()
@@ -147,7 +147,7 @@ func (t *trace) suggestDSR() {
 		return
 	}
 
-	// With policy Local, selecting for a nil node excludes every endpoint. That reveals all nodes with a ready one.
+	// Given a nil node, Select treats no endpoint as local, so Excluded lists all endpoints.
 	backendNodes := otherNodesWithBackends(model.Select(svc, f, nil, model.Outside).Excluded)
 	if !slices.ContainsFunc(backendNodes, announcement.CanForward) {
 		return
@@ -159,7 +159,7 @@ func (t *trace) suggestDSR() {
 	case svc.GatewayUID != "":
 		idleBackends = "proxies"
 		how = "add " + model.DSRAnnotation + `: "true" to the Gateway's spec.infrastructure.annotations`
-	// The name prefix also matches the Services of IngressClasses with a dedicated address.
+	// Compare only the prefix, to include the proxy Services of IngressClasses that have their own address.
 	case t.reachedProxyService == svc && strings.HasPrefix(svc.Name.Name, model.IngressService.Name):
 		idleBackends = "proxies"
 		if t.APIOnly {

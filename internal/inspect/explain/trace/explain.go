@@ -16,7 +16,8 @@ import (
 	"minato/internal/model"
 )
 
-// traceStages are the steps of a trace. They run in order, until one of them finds the query invalid and sets trace.err.
+// traceStages are the steps of a trace. They run in order, until one of them finds the query invalid and sets
+// trace.err.
 var traceStages = [...]func(*trace){
 	func(t *trace) { t.err = t.followConnection() },
 	(*trace).noteOtherRoutes,
@@ -52,7 +53,6 @@ func answerQuery(w explain.World, q explain.Query) (explain.Result, error) {
 	return *t.result, nil
 }
 
-// runStages takes one connection through all stages.
 func runStages(w explain.World, q explain.Query) (*trace, error) {
 	c := cause.New(w)
 	from, to, err := query.Parse(c, q)
@@ -61,7 +61,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 	}
 
 	r := explain.Result{To: q.To, From: from, Protocol: to.Protocol.String(), Revision: w.Snapshot.Revision}
-	// The destination determines which Ingresses count, so rebuild the Cluster with only those.
+	// A third-party controller sees only the Ingresses of its class, so remove the others from the snapshot.
 	w.Snapshot = c.Ingresses().SingleClassSnapshot(to)
 	c = cause.New(w)
 	t := &trace{
@@ -79,7 +79,7 @@ func runStages(w explain.World, q explain.Query) (*trace, error) {
 		}
 	}
 
-	// For a failure, the only doubt that remains is evidence that the connection works anyway.
+	// Doubts that the connection may fail are moot once it does fail. Report only evidence that it may work.
 	if r.Verdict != explain.Delivered {
 		r.Doubt = t.evidenceOfSuccess
 	}
@@ -99,7 +99,7 @@ func (t *trace) followConnection() error {
 	case t.failIfIngressUnclaimed():
 		return nil
 	case t.startsAtIngressController():
-		t.result.Verdict = explain.Delivered // to the Ingress controller, wherever it runs
+		t.result.Verdict = explain.Delivered // assume that the request reaches the controller
 		t.followRequest()
 		return nil
 	case t.to.Service.Name != "":
@@ -115,7 +115,7 @@ func (t *trace) followConnection() error {
 func (t *trace) startsAtIngressController() bool {
 	ing := t.to.Ingress
 	if ing != nil && ing.Served && ing.Canary != nil && len(t.Ingresses().ClassesServingHost(t.to)) == 0 {
-		return true // a canary without a main Ingress
+		return true // a canary Ingress whose host has no main Ingress
 	}
 
 	canTraceToProxy := t.ProxyService.Name != "" && !t.APIOnly
@@ -132,8 +132,6 @@ func (t *trace) startsAtIngressController() bool {
 	return t.RoutePlan("").Explain(t.to.URL.Hostname(), "/", t.to.UsesTLS()).Host != ""
 }
 
-// applyPolicies applies the NetworkPolicies to the result. Package policy needs the Services of the backends, and a
-// function that traces the client's DNS queries.
 func (t *trace) applyPolicies() {
 	services := []*model.Service{t.Snapshot.Service(explain.ParseObjectName(t.result.Service)), t.targetPortService}
 	for _, group := range t.backendGroups {
@@ -181,7 +179,7 @@ func (t *trace) recordProbeTarget() {
 
 	if g := t.to.Gateway; g != nil {
 		r.Target.GatewayQueryPrefix = "gateway/" + g.Ref.ObjectName.String() + "="
-		// GatewayAddr stays invalid if the Gateway has a host name or no address.
+		// Ignore the error: a Gateway may have no address, or a host name instead.
 		r.Target.GatewayAddr, _ = netip.ParseAddr(cmp.Or(t.Gateways().Addresses(g)...))
 	}
 	if s := t.Snapshot.Service(t.DNSService); s != nil && r.Lookup != nil && r.Lookup.Resolver != "" {

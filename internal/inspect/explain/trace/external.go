@@ -44,7 +44,7 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 
 	t.to.Protocol = p.Protocol
 	t.result.Protocol = p.Protocol.String()
-	// If the client uses the Service's port and not its NodePort, prefer an address that the nodes serve.
+	// If the client asked for the Service's port, continue at the load balancer IP or an external IP, if there is one.
 	for _, kind := range []model.FrontendKind{model.LoadBalancer, model.ExternalIP} {
 		i := slices.IndexFunc(svc.Frontends, func(f model.Frontend) bool { return f.Kind == kind })
 		if i >= 0 && p.Port == port {
@@ -53,7 +53,7 @@ func (t *trace) followExternalAddress(svc *model.Service) (bool, error) {
 		}
 	}
 
-	// No node serves such an address, so a load balancer outside the cluster must pass the connection on.
+	// The nodes serve neither, so an external load balancer, such as a cloud provider's, must forward the connection.
 	if svc.Type == model.TypeLoadBalancer && p.Port == port && !t.followExternalBalancer(svc, p) {
 		return true, nil
 	}
@@ -123,7 +123,8 @@ func (t *trace) followExternalBalancer(svc *model.Service, port model.Port) bool
 	return false
 }
 
-// likelyEntryNode returns a node that a load balancer's health checks would choose.
+// likelyEntryNode returns a node to which an external load balancer would send connections. With externalTrafficPolicy:
+// Local, that is a node with a ready endpoint.
 func (t *trace) likelyEntryNode(s *model.Service) *model.Node {
 	for b := range s.AllBackends() {
 		if n := t.Snapshot.NodeByName(b.NodeName); b.Ready && n != nil && s.ExternalTrafficPolicy == model.Local {
@@ -146,7 +147,7 @@ func (t *trace) arrivalNode(svc *model.Service, f model.Frontend) *model.Node {
 		return t.announcingNode(svc, f, announcement)
 	}
 
-	// The plan does not name the node. Look for one that has the address on an interface.
+	// No node is known to announce the address, so look for a node that has it on an interface.
 	if holder, err := t.Nodes.NodeWithAddr(addr); err == nil {
 		if n := t.Snapshot.NodeByName(holder); n != nil {
 			return n
@@ -184,7 +185,6 @@ func (t *trace) clientIsLocalMachine() bool { return slices.Contains(t.LANAddrs,
 // announcingNode returns the node that answers ARP or NDP for a load balancer address. If the address is unreachable,
 // it drops the connection and returns nil.
 func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcement *announce.Announcement) *model.Node {
-	// No node announces the address, so list the endpoints and why they are not used.
 	if announcement.Node == "" {
 		for _, excluded := range model.Select(svc, f, nil, model.Outside).Excluded {
 			t.result.Excluded = append(t.result.Excluded, t.endpoints.DescribeExcluded(excluded))
@@ -222,7 +222,7 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 	if announcement.Interfaces != nil {
 		interfaceNote = ", only at its interface " + strings.Join(announcement.Interfaces, " or ")
 	}
-	// Do not claim that a node announces the address if there is a doubt and its label excludes it.
+	// If the node has the label exclude-from-external-load-balancers, it may not really announce the address.
 	if n := t.Snapshot.NodeByName(announcement.Node); why == "" || !n.NoLoadBalancers {
 		t.result.Notef("%s announces %s on the LAN (pool %s)%s", announcement.Node, announcement.Addr,
 			announcement.Pool, interfaceNote)
@@ -235,7 +235,8 @@ func (t *trace) announcingNode(svc *model.Service, f model.Frontend, announcemen
 	return t.Snapshot.NodeByName(announcement.Node)
 }
 
-// verdictForVirtualAddress returns the outcome of a connection to a virtual address that no machine has.
+// verdictForVirtualAddress returns the outcome of a connection to an address, such as a ClusterIP, that no machine has
+// and that nothing translates.
 func (t *trace) verdictForVirtualAddress(a netip.Addr) (v explain.Verdict, how string) {
 	refuses, err := t.LANClient.Refuses(a)
 	switch {
@@ -262,8 +263,8 @@ func (t *trace) routedEntryNode(a netip.Addr) *model.Node {
 	return nil
 }
 
-// failClusterInternalAddress fails a connection from the LAN to a cluster-internal address. The description of the address, such as
-// "a ClusterIP", becomes part of the reason.
+// failClusterInternalAddress fails a connection from the LAN to a cluster-internal address. The description of the
+// address, such as "a ClusterIP", becomes part of the reason.
 func (t *trace) failClusterInternalAddress(description string) {
 	addr := t.result.Addr.Addr()
 	verdict, how := t.verdictForVirtualAddress(addr)

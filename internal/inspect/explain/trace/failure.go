@@ -9,12 +9,12 @@ import (
 	"minato/internal/route/ingress"
 )
 
-// maxFailureAge is how long a reported failure counts as current. It is slightly longer than the time for which
-// client-go rate-limits a repeating Event.
+// maxFailureAge is how long an Event about a backend failure counts as current. client-go throttles repeated Events, so
+// the age must be slightly longer than the gap between two of them.
 const maxFailureAge = 6 * time.Minute
 
-// checkReportedBackendFailures adds a doubt to a delivered request if a proxy recently reported that one of its backends did
-// not respond.
+// checkReportedBackendFailures adds a doubt to a delivered request if a proxy recently reported that one of its
+// backends did not respond.
 func (t *trace) checkReportedBackendFailures() {
 	r := t.result
 	var source model.ObjectRef
@@ -38,7 +38,7 @@ func (t *trace) checkReportedBackendFailures() {
 			continue
 		}
 
-		if r.Doubt != "" { // an observed failure outranks a suspected one
+		if r.Doubt != "" { // demote the earlier doubt to a note: an observed failure matters more
 			r.Notef("%s", r.Doubt)
 			r.Doubt = ""
 		}

@@ -33,7 +33,7 @@ func checkSuggestedFix(w explain.World, q explain.Query, fix *explain.PolicyRepo
 		fix.NextObstacle = err.Error()
 	case r.Fails():
 		fix.NextObstacle = string(r.Verdict) + ": " + r.Cause
-	case r.Doubt != "" && r.Cause != r.Unknown.Text: // the original result already reports what is unknown
+	case r.Doubt != "" && r.Cause != r.Unknown.Text: // skip doubts about missing facts, which were reported already
 		fix.NextObstacle = "doubtful: " + r.Cause
 	}
 }

@@ -54,7 +54,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 	byKernel := gt.listener != nil && !gt.listener.Protocol.IsProxied() && gt.conditions.IsManaged(g) && passedFrontend
 	gt.path.Proxied = !byKernel
 
-	// An invalid listener leaves the Gateway's Service without endpoints, so the listener is the real cause.
+	// The connection has failed at an invalid listener. Report the listener, not the missing endpoints that it causes.
 	if t.result.Verdict != explain.Delivered && gt.listener != nil && !gt.listener.Valid && gt.conditions.IsManaged(g) {
 		why, advice, gatewayAtFault := gt.conditions.DiagnoseGatewayStatus(g)
 		if !gatewayAtFault {
@@ -66,7 +66,7 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		return
 	}
 
-	// A failed connection never reaches a proxy. With kernel forwarding, the route may explain the failure.
+	// A failed connection never reaches the proxy, so stop. If the kernel forwards it instead, a route may be the cause.
 	if t.result.Verdict != explain.Delivered && !byKernel {
 		return
 	}
@@ -109,7 +109,6 @@ func (t *trace) followGateway(g *model.Gateway, port uint16) {
 		gt.checkRouteStatus(gt.conditions.API.Route(match.Rule.Source))
 	}
 
-	// Save the redirect and the route for later stages, and look for paths that were meant as patterns.
 	t.redirectLocation = match.Location
 	if match.Rule != nil && t.to.URL != nil {
 		t.backendHop.Object = match.Rule.Source.String()
@@ -288,7 +287,7 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 			share.Problem = problem
 			rootCause = cmp.Or(rootCause, finding)
 			failedFraction += s.Fraction
-			// The first failing backendRef sets the status: 500 if it is invalid, and 503 if it has no ready endpoint.
+			// The first failing backendRef decides the HTTP status: 500 if it is invalid, and 503 if it has no ready endpoint.
 			if firstProblem == "" && s.Pool == nil {
 				status = 500
 			}
@@ -327,59 +326,63 @@ func (gt gatewayTrace) addWeightedBackends(match route.GatewayExplanation, node 
 	}
 }
 
-// addBackendRef adds the endpoints of one backendRef. If there are none, it adds advice and returns the reason and its
-// diagnosis.
+// addBackendRef adds the endpoints of one backendRef to the result. If the backendRef has no usable endpoint, it adds
+// advice and returns the problem with its root cause.
 func (gt gatewayTrace) addBackendRef(
 	source model.ObjectRef, share route.BackendShare, node string,
 ) (problem string, finding model.Finding) {
-	// A backendRef without a pool could not be resolved.
-	if share.Pool == nil {
+	pool := share.Pool
+	if pool == nil { // the backendRef could not be resolved
 		why, advice := gt.conditions.DiagnoseBackend(source, share.RouteBackend)
 		gt.result.Advice = append(gt.result.Advice, advice...)
 		return why, invalidBackendFinding(source, share.RouteBackend, why, advice)
 	}
 
 	service := gt.Snapshot.Service(share.Service)
-	if share.Pool.Problem != nil || service == nil {
-		return share.Pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
+	if pool.Problem != nil || service == nil {
+		return pool.Problem.OrZero().String(), model.Finding{Code: model.BackendInvalid}
 	}
 
 	req := gt.result.HTTP
 	endpoints := gt.ServiceEndpoints(service, gt.result)
-	gt.backendGroups = append(gt.backendGroups, backendGroup{
-		service: service,
-		start:   len(req.Backends),
-		end:     len(req.Backends) + len(share.Pool.Backends),
-		hop:     gt.describeBackendHop(source, share),
-	})
-	gt.backendHop = gt.backendGroups[0].hop
-
-	for _, b := range share.Pool.Backends {
+	gt.startBackendGroup(service, len(pool.Backends), gt.describeBackendHop(source, share))
+	for _, b := range pool.Backends {
 		backend := endpoints.DescribeBackend(b.Addr, b)
-		backend.Probability = share.Fraction / float64(len(share.Pool.Backends))
-		backend.Source = "an address of the Gateway"
-		backend.SourceReason = "replaced"
-		if proxy := gt.Snapshot.NodeByName(node); proxy != nil && !gt.APIOnly {
-			backend.Source = proxy.Addr(b.Addr.Addr().Is6()).String()
-			backend.SourceReason = "replaced by the proxy of " + proxy.Name
-		}
+		backend.Probability = share.Fraction / float64(len(pool.Backends))
+		backend.Source, backend.SourceReason = gt.proxySourceAddr(node, b.Addr.Addr().Is6())
 		req.Backends = append(req.Backends, backend)
 	}
 
-	for _, excluded := range share.Pool.Excluded {
+	for _, excluded := range pool.Excluded {
 		req.Excluded = append(req.Excluded, endpoints.DescribeExcluded(excluded))
 	}
 
-	if len(share.Pool.Backends) > 0 {
-		return "", finding
+	if len(pool.Backends) > 0 {
+		return "", model.Finding{}
 	}
 
-	finding = gt.DiagnoseNoBackends(service, share.Pool.Frontend(service), endpoints, gt.result)
+	finding = gt.DiagnoseNoBackends(service, pool.Frontend(service), endpoints, gt.result)
 	return fmt.Sprintf("Service %s has no ready backend", share.Service), finding
 }
 
-// describeBackendHop describes the proxy's connections to the endpoints of one backendRef. It returns the zero Hop unless they carry
-// HTTP or passed-through TLS.
+// startBackendGroup records that the next count backends added to the result belong to service. checkBackendPorts later
+// checks the port and the protocol of each group.
+func (gt gatewayTrace) startBackendGroup(service *model.Service, count int, hop explain.Hop) {
+	start := len(gt.result.HTTP.Backends)
+	gt.backendGroups = append(gt.backendGroups, backendGroup{service: service, start: start, end: start + count, hop: hop})
+	gt.backendHop = gt.backendGroups[0].hop // a result describes only one hop, so use that of the first group
+}
+
+// proxySourceAddr returns the source address that backends see in connections from the Gateway's proxy on a node.
+func (gt gatewayTrace) proxySourceAddr(node string, ipv6 bool) (addr, why string) {
+	if proxy := gt.Snapshot.NodeByName(node); proxy != nil && !gt.APIOnly {
+		return proxy.Addr(ipv6).String(), "replaced by the proxy of " + proxy.Name
+	}
+	return "an address of the Gateway", "replaced"
+}
+
+// describeBackendHop describes the proxy's connections to the endpoints of one backendRef. It returns the zero Hop
+// unless they carry HTTP or passed-through TLS.
 func (gt gatewayTrace) describeBackendHop(source model.ObjectRef, s route.BackendShare) explain.Hop {
 	switch {
 	case gt.listener.Passthrough:
@@ -395,7 +398,8 @@ func (gt gatewayTrace) describeBackendHop(source model.ObjectRef, s route.Backen
 	}
 }
 
-// addKernelForwardedRoute adds the matched route to the result of a connection that the kernel forwards without a proxy.
+// addKernelForwardedRoute adds the matched route to the result of a connection that the kernel forwards without a
+// proxy.
 func (gt gatewayTrace) addKernelForwardedRoute(match route.GatewayExplanation) {
 	if match.Rule == nil {
 		gt.result.Advice = nil

@@ -24,30 +24,30 @@ func (t *trace) startAtGateway() (done bool, err error) {
 		return true, t.enterGateway(g)
 	}
 
-	// If minato's own DNS is available, the lookup decides. A plain name from inside the cluster may be a Service.
+	// Resolve the name as usual if minato's DNS is available, or if the name may belong to an Ingress or a Service.
 	mayBeService := t.to.URL == nil && t.from.Kind != explain.FromLAN
 	if !t.APIOnly || t.to.Ingress != nil || t.to.Name == "" || t.hasClusterLocalName() || mayBeService {
 		return false, nil
 	}
 
-	// Manifests have no DNS records, so for an external client even a route without hostnames counts.
+	// Manifests do not say where a name points. For an external client, also consider Gateways that accept any host.
 	minMatch := cause.MatchHostname
 	if t.FromManifests && t.from.Kind == explain.FromLAN && !t.destinationIsServiceName() {
 		minMatch = cause.MatchAnyHost
 	}
 
-	// Find the Gateways that have the host in a listener or route, and those at whose address the host points.
+	// Find Gateways in two ways: by the hostnames of their listeners and routes, and by the address of the host.
 	byHost := gateways.ByHost(t.to, minMatch)
 	byAddress := gateways.ByAddress(t.to.Host())
 	if len(byAddress) == 0 && t.ResolveUpstream != nil && t.from.Kind == explain.FromLAN && len(byHost) > 0 {
-		addrs, _ := t.ResolveUpstream(t.to.Host()) // checkPathToGateway reports a name without an address
+		addrs, _ := t.ResolveUpstream(t.to.Host()) // a failed lookup is reported later
 		for _, addr := range addrs {
 			byAddress = append(byAddress, gateways.ByAddress(addr.String())...)
 		}
 	}
 
 	byAddress = gateways.RankByMatch(byAddress, t.to, cause.MatchNone)
-	// The Gateway at the host's address wins, unless only an Ingress has rules for the host.
+	// Prefer the Gateway to whose address the host points, unless it has no route for the host and an Ingress does.
 	switch {
 	case len(byAddress) > 0 && (gateways.MatchScore(byAddress[0], t.to) >= cause.MatchRoute || !t.hasIngressForHost(t.to)):
 		return true, t.enterGateway(byAddress[0])
@@ -59,8 +59,8 @@ func (t *trace) startAtGateway() (done bool, err error) {
 	return t.failIfRoutesOrphaned(), nil
 }
 
-// targetsInternalGateway reports whether a client in the cluster targets an internal Gateway. No external DNS points at such a
-// Gateway, so assuming that the name resolves would hide a missing or wrong ExternalName Service.
+// targetsInternalGateway reports whether the client is in the cluster and the best candidate has only a ClusterIP. A
+// name reaches such a Gateway only through an ExternalName Service, so the trace must really look the name up.
 func (t *trace) targetsInternalGateway(candidates []*model.Gateway) bool {
 	return len(candidates) > 0 && candidates[0].IsInternal() && t.from.Kind != explain.FromLAN
 }
@@ -71,47 +71,55 @@ func (t *trace) hasClusterLocalName() bool {
 	return strings.HasSuffix(host, "."+t.Zone.Domain) || strings.HasSuffix(host, ".svc") || t.NamespaceFromFQDN(host) != ""
 }
 
-// destinationIsServiceName reports whether the destination is the name of a Service, as seen from the query's namespace.
+// destinationIsServiceName reports whether the destination is the name of a Service, as seen from the query's
+// namespace.
 func (t *trace) destinationIsServiceName() bool { return lookup.IntendedService(t.World, t.to) != nil }
 
-// fallBackToGateway continues at a Gateway if the name does not resolve but is the host name of a route.
+// fallBackToGateway handles a host name that DNS does not know. If a Gateway has a route for that host, the trace
+// continues at the Gateway, or explains why it cannot.
 func (t *trace) fallBackToGateway() error {
-	dnsUnreachable := t.result.Lookup.Resolver != "" && len(t.result.Lookup.Steps) == 0 // the client cannot reach its DNS
-	if t.result.Verdict != explain.NoSuchName || t.result.Service != "" || dnsUnreachable || t.hasClusterLocalName() {
+	r := t.result
+	dnsUnreachable := r.Lookup.Resolver != "" && len(r.Lookup.Steps) == 0
+	nameUnknownToDNS := r.Verdict == explain.NoSuchName && r.Service == "" && !dnsUnreachable
+	if !nameUnknownToDNS || t.hasClusterLocalName() {
 		return nil
 	}
 
 	minMatch := cause.MatchHostname
-	if t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".") && !t.destinationIsServiceName() {
+	isExternalRequest := t.from.Kind == explain.FromLAN && t.to.URL != nil && strings.Contains(t.to.Host(), ".")
+	if isExternalRequest && !t.destinationIsServiceName() {
 		minMatch = cause.MatchAnyHost
 	}
 
 	candidates := t.Gateways().ByHost(t.to, minMatch)
-	before := *t.result
-	if t.targetsInternalGateway(candidates) {
-		t.result.Advise("to give %s this name, create an ExternalName Service for %s", candidates[0].Ref,
+	switch {
+	case t.targetsInternalGateway(candidates):
+		r.Advise("to give %s this name, create an ExternalName Service for %s", candidates[0].Ref,
 			t.ServiceFQDN(model.GatewayService(candidates[0].Ref.ObjectName)))
-		return nil
-	}
-
-	// Clear the failed lookup and try the Gateway. The saved result is restored if no route explains the name.
-	t.result.Verdict = ""
-	t.result.Reason = ""
-	t.result.Advice = nil
-	t.result.SetDiagnosis(model.Finding{})
-	if len(candidates) > 0 && candidates[0].Served {
+	case len(candidates) > 0 && candidates[0].Served:
+		clearVerdict(r)
 		return t.enterGateway(candidates[0])
-	}
-
-	if len(candidates) > 0 && candidates[0].Controller != "" {
-		*t.result = before
-		t.result.FailLookup(model.ClassUnserved, "DNS has no address for %s, and minato serves no route for it", t.to.Host())
-		t.result.Advice = []string{fmt.Sprintf("a route for %s names %s, and %s", t.to.Host(), candidates[0].Ref,
+	case len(candidates) > 0 && candidates[0].Controller != "": // the Gateway belongs to another controller
+		r.FailLookup(model.ClassUnserved, "DNS has no address for %s, and minato serves no route for it", t.to.Host())
+		r.Advice = []string{fmt.Sprintf("a route for %s names %s, and %s", t.to.Host(), candidates[0].Ref,
 			cause.UnmanagedGatewayAdvice(candidates[0]))}
-	} else if !t.failIfRoutesOrphaned() {
-		*t.result = before
+	default:
+		// Blame a route that is attached to no Gateway, if there is one. Otherwise keep the DNS failure.
+		dnsFailure := *r
+		clearVerdict(r)
+		if !t.failIfRoutesOrphaned() {
+			*r = dnsFailure
+		}
 	}
 	return nil
+}
+
+// clearVerdict removes the verdict of a result, along with its advice and diagnosis.
+func clearVerdict(r *explain.Result) {
+	r.Verdict = ""
+	r.Reason = ""
+	r.Advice = nil
+	r.SetDiagnosis(model.Finding{})
 }
 
 // enterGateway traces a connection that is assumed to reach Gateway g. Where possible, it starts at the address of the
@@ -137,7 +145,7 @@ func (t *trace) enterGateway(g *model.Gateway) error {
 		return nil
 	}
 
-	// Trace through the Gateway's Service if it is internal, or if the nodes' forwarding to it can be followed.
+	// Start at the address of the Gateway's Service if explain can trace the path from there to the listener.
 	followService := proxySvc.IsInternalGatewayService() || (!t.FromManifests && (!t.APIOnly || byKernel))
 	if gateways.IsManaged(g) && proxySvc != nil && len(cause.ProxyServiceAddrs(proxySvc)) > 0 && followService {
 		addr := t.PickAddr(t.from.Origin, cause.ProxyServiceAddrs(proxySvc))
@@ -166,10 +174,10 @@ func adviseInternalGateway(r *explain.Result) {
 		model.InternalParameter)
 }
 
-// followManifestGateway skips from the synthetic Service of a Gateway straight to its listener, because manifests do not
-// say where the proxies run.
+// followManifestGateway goes from a Gateway's Service straight to its listener. Manifests do not say where the proxies
+// run, so no backend of the Service can be selected.
 func (t *trace) followManifestGateway(s *model.Service, f model.Frontend) {
-	t.result.Kind = "" // no kernel has chosen a backend
+	t.result.Kind = "" // the connection passes no frontend
 	t.result.Deliver("Service %s leads to its Gateway", s.Name)
 	if !t.BulkMode {
 		t.followGatewayService(s, f)
@@ -228,7 +236,7 @@ func (t *trace) followGatewayService(svc *model.Service, f model.Frontend) bool 
 	to.Port = fmt.Sprint(svc.Ports[i].Port)
 	g := t.chooseGateway(candidates, to)
 
-	// A proxy may serve both Ingresses and Gateways. An Ingress for the host wins unless a route matches too.
+	// One proxy may serve both Ingresses and Gateways. If only an Ingress has rules for the host, follow the Ingress.
 	if t.Ingresses().IsProxyService(svc) && gateways.MatchScore(g, to) < cause.MatchRoute && t.hasIngressForHost(to) {
 		return false
 	}
@@ -236,7 +244,8 @@ func (t *trace) followGatewayService(svc *model.Service, f model.Frontend) bool 
 	port := svc.Ports[i].Port
 	target := explain.ParsePort(svc.Ports[i].TargetPort)
 	if !gateways.IsManaged(g) && len(cause.ListenersOnPort(g, port, f.Protocol)) == 0 {
-		// In some implementations, a listener has the port of the proxy pods. The Service may refer to it by name.
+		// Some implementations match listeners by the Service's targetPort. That may be a name, so read the number from the
+		// endpoints.
 		for b := range svc.Backends(f.PortName, f.Protocol) {
 			target = b.Addr.Port()
 		}
@@ -290,8 +299,8 @@ func (t *trace) followGatewayAddress() (done bool) {
 		return true
 	}
 
-	// The connection fails at the Service's address. Trace the Gateway as if it had arrived, because a missing or invalid
-	// listener is the better explanation. If the listener is fine, restore the original one.
+	// The connection fails at the Service's address. A missing or invalid listener may be the cause, so check the Gateway
+	// as if the connection had arrived. If the listener is fine, restore the original diagnosis.
 	original := *t.result
 	t.result.Verdict = explain.Delivered
 	t.result.Advice = nil
@@ -304,7 +313,7 @@ func (t *trace) followGatewayAddress() (done bool) {
 		t.result.SetDiagnosis(original.Diagnosis())
 	}
 
-	t.result.Verdict = original.Verdict // the connection never reaches a proxy that could refuse it
+	t.result.Verdict = original.Verdict // the packets still fail at the Service's address
 	return true
 }
 
@@ -334,8 +343,8 @@ func (t *trace) hasIngressForHost(to explain.Destination) bool {
 	return len(t.Ingresses().ClassesServingHost(to)) > 0
 }
 
-// recordUnroutedHost records the host for which no rule was found, so that a caller can search for it in objects that
-// were not read.
+// recordUnroutedHost stores the host in Result.Object if no Ingress or route matches the request. The caller can then
+// search for the host in objects that were not read.
 func (t *trace) recordUnroutedHost() {
 	if t.result.Code != model.RouteMissing {
 		return

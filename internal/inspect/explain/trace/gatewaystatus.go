@@ -30,7 +30,6 @@ func (gt gatewayTrace) checkAccepted() bool {
 		return false
 	}
 
-	// AddDoubt records no doubt if why is empty.
 	gt.result.AddDoubt(model.ClassUnserved.Finding(why, ""), advice...)
 	if why != "" {
 		gt.result.Fix = cmp.Or(gt.result.Fix, readControllerLogAdvice)
@@ -48,7 +47,7 @@ func (gt gatewayTrace) checkAccepted() bool {
 
 		gt.recordConditions(gt.listener.Ref, conditions, generation, kind)
 		why := fmt.Sprintf("the controller of %s reports %s", gt.listener.Ref, cause.FormatCondition(c, 0))
-		// A listener is not served if it is not accepted, or has an unresolved reference and is not programmed.
+		// These two cases mean that the listener certainly does not work. Other false conditions only raise a doubt.
 		if kind == model.Accepted || (kind == model.ResolvedRefs && !conditions.IsTrue(model.Programmed)) {
 			gt.result.Refuse(model.ListenerInvalid, "%s", why)
 			gt.result.SetRootCause(model.Finding{Fix: "correct " + gt.listener.Ref.String()})
@@ -59,8 +58,8 @@ func (gt gatewayTrace) checkAccepted() bool {
 	return true
 }
 
-// recordConditions adds an object's conditions of the given kinds to the result. Accepted is always added, the others
-// only if they are not true or are out of date.
+// recordConditions copies an object's status conditions of the given types into the result. It omits those that are
+// true and up to date, except for Accepted.
 func (gt gatewayTrace) recordConditions(
 	object fmt.Stringer, conditions model.Conditions, generation int64, kinds ...string,
 ) {
@@ -80,7 +79,6 @@ func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 	}
 
 	for _, parent := range r.Parents {
-		// Find the parentRef that attaches the route to this listener, by testing a route with only that parent.
 		if !route.IsAttached(&model.Route{Parents: []model.RouteParent{parent}}, gt.listener.Ref) {
 			continue
 		}
@@ -104,7 +102,7 @@ func (gt gatewayTrace) checkRouteStatus(r *model.Route) {
 
 // checkBackendTLSPolicies adds a doubt for each faulty BackendTLSPolicy that targets a backend.
 func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
-	// If a policy makes the backend invalid, b.Problem already names it.
+	// Skip listeners that do not use BackendTLSPolicies, and backends whose problem is reported already.
 	if gt.listener.Passthrough || !gt.listener.Protocol.IsProxied() || b.Problem != nil {
 		return
 	}
@@ -122,7 +120,7 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 
 		isDuplicate := func(text string) bool { return slices.Contains(gt.result.Advice, text) }
 		gt.result.AddDoubt(model.PolicyInvalid.Finding(why, ""), slices.DeleteFunc(advice, isDuplicate)...)
-		// The result keeps only its first doubt. If another one came first, this one becomes a note.
+		// AddDoubt has no effect if the result already has a doubt. In that case, report the policy in a note.
 		if gt.result.Doubt == why && !gt.result.Fails() {
 			gt.result.Fix = cmp.Or(gt.result.Fix, "correct "+policy.Ref.String())
 		} else if gt.result.Doubt != why && !slices.Contains(gt.result.Notes, why) {
@@ -131,8 +129,8 @@ func (gt gatewayTrace) checkBackendTLSPolicies(b model.RouteBackend) {
 	}
 }
 
-// failIfOlderRouteWins refuses the connection and returns true if the query names a route that loses its listener to an
-// older route.
+// failIfOlderRouteWins refuses the connection and returns true if the query names a TCPRoute or UDPRoute, but an older
+// route gets all connections of the listener.
 func (gt gatewayTrace) failIfOlderRouteWins() bool {
 	why, advice := cause.DiagnoseListenerConflict(gt.to.Route, gt.gateway, gt.listener)
 	if why == "" {
@@ -156,14 +154,15 @@ func (gt gatewayTrace) listUnattachedRoutes() {
 			continue
 		}
 
-		// A route may be meant if it names the host or the query names it, or if it has no hostnames and the right kind.
+		// Skip routes that are unrelated to the query: those for other hosts, or of a kind that the listener does not take.
 		named := cause.HasHost(r, host) || r == gt.to.Route
 		wrongKind := gt.listener != nil && !slices.Contains(gt.listener.Protocol.RouteKinds(), r.Ref.Kind)
 		if !named && (len(r.Hostnames) > 0 || wrongKind) {
 			continue
 		}
 
-		// For a route that is not named, consider only parentRefs to this Gateway, or to an unserved one with its name.
+		// A route without hostnames is relevant only if its parentRef has this Gateway's name, perhaps in the wrong
+		// namespace.
 		gt.addUnattachedRoute(r, func(parent model.RouteParent) bool {
 			return named || parent.Gateway == gt.gateway.Ref.ObjectName ||
 				(!parent.Served && parent.Ref.Name == gt.gateway.Ref.Name)
@@ -173,7 +172,6 @@ func (gt gatewayTrace) listUnattachedRoutes() {
 		}
 	}
 
-	// No route matches and there is no advice yet, so suggest similar hostnames.
 	if gt.path.HasListener && gt.path.Route == "" && gt.result.Verdict != explain.Delivered && len(gt.result.Advice) == 0 {
 		_, gt.result.Advice = gt.conditions.Hostnames(host)
 		if len(gt.result.Advice) == 0 {
@@ -218,7 +216,7 @@ func (t *trace) addUnattachedRoute(r *model.Route, isRelevant func(model.RoutePa
 			Parent: parent,
 			Reason: why,
 		})
-		// The route is the root cause only if no other route matches, and the listener is fine or there is no Gateway.
+		// Blame the unattached route only if no other route matches, and a bad listener is not the cause.
 		if t.result.Fails() && path.Route == "" && (path.HasListener || path.Name == "") {
 			t.result.SetRootCause(model.RouteDetached.Findingf("%s is not attached: %s", r.Ref, why).Fixf("%s",
 				cmp.Or(advice...)))

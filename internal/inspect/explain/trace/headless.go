@@ -28,7 +28,7 @@ func (t *trace) followHeadless(svc *model.Service) {
 		return
 	}
 
-	// An address has one endpoint per port. Keep one ready endpoint per address, preferably for the requested port.
+	// A pod with several ports has several endpoints. Keep one per address, preferably that of the requested port.
 	port := explain.ParsePort(t.to.Port)
 	portName := t.to.Port
 	readyByAddr := map[netip.Addr]*model.Backend{}
@@ -42,7 +42,6 @@ func (t *trace) followHeadless(svc *model.Service) {
 		}
 	}
 
-	// List each address once, as a backend or as excluded.
 	listed := map[netip.Addr]bool{}
 	var total int
 	anyHasPort := false

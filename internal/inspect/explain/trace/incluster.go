@@ -14,7 +14,7 @@ import (
 func (t *trace) staysInCluster() bool {
 	r := t.result
 	if req := r.HTTP; req != nil {
-		// Without backends, a proxy that neither fails nor redirects may forward to an ExternalName.
+		// If the proxy accepts the request but has no backends, it may forward to an external host (ExternalName).
 		mayLeaveCluster := len(req.Backends) == 0 && t.to.URL != nil && !r.Fails() && t.redirectLocation == ""
 		if mayLeaveCluster || !t.allBackendsArePods(req.Backends, t.targetPortService, portChosenByService) {
 			return false
@@ -24,19 +24,19 @@ func (t *trace) staysInCluster() bool {
 	svc := t.Snapshot.Service(explain.ParseObjectName(r.Service))
 	addr := r.Addr.Addr()
 	switch {
-	// Without an address, the trace has started at a proxy, or has resolved a headless Service to its pods.
+	// The address is unset if the trace started at a proxy, or if the destination is a headless Service.
 	case !addr.IsValid():
 		return (r.HTTP != nil && len(r.Backends) == 0) ||
 			(len(r.Backends) > 0 && t.allBackendsArePods(r.Backends, svc, portChosenByClient))
 	case !addr.IsGlobalUnicast(), r.Kind == model.ExternalIP.String() && t.from.Kind == explain.FromLAN:
 		return false
-	// Without backends, only the Ingress proxy at a node's own port is known to be in the cluster.
+	// There are no backends, so the connection is known to be internal only if a node's Ingress proxy answers it.
 	case len(r.Backends) == 0:
 		return r.Kind == "" && t.Snapshot.NodeByAddr(addr) != nil && t.isIngressProxyPort(r.Addr.Port())
 	}
 
 	backends := r.Backends
-	proxied := r.Gateway != nil && r.Gateway.Proxied // the kernel forwards other listeners to the backends of a route
+	proxied := r.Gateway != nil && r.Gateway.Proxied
 	if r.Kind != "" && svc != nil && (svc.Name == t.ProxyService || (svc.GatewayUID != "" && proxied) ||
 		t.Snapshot.ClassOfService(svc.Name) != "") {
 		// minato's proxies run on the nodes, so backends with a node's address need not be pods.
@@ -44,7 +44,7 @@ func (t *trace) staysInCluster() bool {
 			return !c.ForwardsToService && t.Snapshot.NodeByAddr(c.Addr.Addr()) != nil
 		})
 	}
-	// The Service has chosen the port if the connection has passed a frontend, which sets Kind.
+	// Kind is set if the connection passed a Service frontend. The port is then the targetPort, not the client's choice.
 	return t.allBackendsArePods(backends, svc, r.Kind != "")
 }
 
@@ -54,9 +54,9 @@ const (
 	portChosenByClient  = false
 )
 
-// allBackendsArePods reports whether every backend has the address of the pod that it names. This needs checking because an
-// EndpointSlice can name any pod. A hostNetwork pod counts only if the Service selects it and has chosen the port. The
-// Service may be nil.
+// allBackendsArePods reports whether every backend really has the address of the pod in its targetRef, which a
+// hand-written EndpointSlice need not. A hostNetwork pod shares its address with the node, so it counts only if svc
+// selects it and the port is svc's targetPort. svc may be nil.
 func (t *trace) allBackendsArePods(backends []explain.Backend, svc *model.Service, portFromService bool) bool {
 	if len(backends) == 0 {
 		return true

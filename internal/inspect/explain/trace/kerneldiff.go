@@ -13,8 +13,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// compareWithKernelRules reads the kernel's rules for this connection. If they differ from the plan, the verdict follows the
-// kernel, because the packets do too. It also adds the kernel's counters, draining backends and session affinity.
+// compareWithKernelRules reads the nftables rules that a node really has for this connection. If they differ from the
+// expected rules, the real ones decide the verdict. It also adds the counters, draining backends and session affinity.
 func (t *trace) compareWithKernelRules(svc *model.Service, f model.Frontend, node *model.Node, scope model.Scope) {
 	client := t.from.ownAddr(t.result.Addr.Addr().Is6())
 	nodePort := f.Kind == model.NodePort
@@ -40,9 +40,9 @@ func (t *trace) compareWithKernelRules(svc *model.Service, f model.Frontend, nod
 
 	if t.kernelQueried {
 		key := nftables.Key{Scope: scope, Addr: t.result.Addr.Addr(), Protocol: f.Protocol, Port: t.result.Addr.Port()}
-		// Plan with the node as its agent sees it, which includes the proxy settings.
+		// Compute the expected rules from the agent's view of the node, which includes its kube-proxy settings.
 		node = cmp.Or(kernel.Node, node)
-		// With kube-proxy settings, a NodePort is keyed without the node's address.
+		// A node with kube-proxy settings stores its NodePorts under the address 0.0.0.0 or ::.
 		if nodePort && node.KubeProxy != nil {
 			key = key.WithUnspecifiedAddr()
 		}
@@ -60,7 +60,7 @@ func (t *trace) compareWithKernelRules(svc *model.Service, f model.Frontend, nod
 	}
 }
 
-// addKernelDifferences notes where a node's kernel differs from the plan.
+// addKernelDifferences records how a node's real nftables rules differ from the expected ones.
 func addKernelDifferences(
 	r *explain.Result, node string, plan nftables.Frontend, pool *nftables.Pool, kernel explain.KernelState,
 ) {

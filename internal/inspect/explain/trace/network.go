@@ -14,11 +14,11 @@ import (
 type networkCheck struct {
 	*cause.Cluster
 	result        *explain.Result
-	kernelQueried bool // the rules were read from the node that selects the backend
+	kernelQueried bool // the node's nftables rules were read
 }
 
-// run lists the parts of a delivered connection's path that the API does not show. It adds doubts for nodes that are
-// not Ready or lack a working kube-proxy.
+// run adds to NotChecked the parts of the network path that the API does not reveal, such as firewalls. It also adds a
+// doubt for each node on the path that is not Ready or has no working kube-proxy.
 func (nc networkCheck) run() {
 	r := nc.result
 	if r.Verdict != explain.Delivered || !nc.APIOnly || nc.FromManifests {
@@ -34,7 +34,7 @@ func (nc networkCheck) run() {
 		r.Uncheckedf("whether the client can reach %s at all: firewalls, security groups, or nodes inside Docker or a VM "+
 			"(kind, minikube)", r.Addr)
 	}
-	// Policy is set if a node has selected the backend. Its rules were not read, so they may be missing.
+	// A node forwards the connection through a Service, but its rules were not read, so they may be missing.
 	if r.Policy != "" && !nc.kernelQueried {
 		nc.checkKubeProxy(r.Node)
 		r.Uncheckedf("whether the proxy of %s has programmed these rules", r.Node)
@@ -62,7 +62,6 @@ func (nc networkCheck) run() {
 		r.Uncheckedf("whether the queries reach the cluster's DNS")
 	}
 
-	// Check the node where the connection starts, and the node of each backend.
 	for _, c := range append([]explain.Backend{{Node: start}}, backends...) {
 		if n := nc.Snapshot.NodeByName(c.Node); n != nil && !n.Ready {
 			r.AddDoubtWithoutAdvice(model.NodeUnavailable.Findingf("node %s is not Ready", n.Name).Fixf("%s",

@@ -12,9 +12,9 @@ import (
 // maxHops is the number of nodes after which a connection counts as a loop.
 const maxHops = 4
 
-// followEndpoint returns the verdict for a connection after node has translated its destination to backend b. The
-// kernel translates a connection only once, so the node's other Services no longer apply. sourcePreserved tells whether
-// the backend sees the client's own address.
+// followEndpoint returns the verdict for a connection after node has DNATed it to backend b. The kernel does DNAT only
+// once, so if b is the address of another Service, that Service's rules do not apply on this node. sourcePreserved is
+// true if the connection is not masqueraded.
 func (t *trace) followEndpoint(
 	node *model.Node, b *model.Backend, sourcePreserved bool,
 ) (v explain.Verdict, why string) {
@@ -23,7 +23,7 @@ func (t *trace) followEndpoint(
 
 	// Many CNI plugins ignore the podCIDRs of the Node objects, so with API access alone, trust the endpoint's nodeName.
 	local := node.IsLocal(to) || (t.APIOnly && b.NodeName == node.Name && b.Pod != "")
-	// Without masquerading, a backend on another node replies directly, and bypasses the NAT on this node.
+	// Without SNAT, a backend on another node replies straight to the client, so this node cannot undo the DNAT.
 	if sourcePreserved && !local && (!t.APIOnly || b.NodeName == node.Name) && !t.from.startsOn(node) {
 		return explain.Dropped, fmt.Sprintf("it is not on %s, and its replies do not come back through there, because "+
 			"externalTrafficPolicy Local keeps the client's address", node.Name)
@@ -49,19 +49,19 @@ func (t *trace) followEndpoint(
 		return t.followNodeHop(node, endpointNode, endpoint)
 	}
 
-	// Otherwise it is an external machine, unless it is a Service's address or has an IP family that the node lacks.
+	// The endpoint is not a node either. Treat it as an external machine, unless one of these cases applies.
 	owner := t.ServiceByAddr(to)
 	switch {
 	case owner != nil && slices.Contains(owner.LoadBalancerAddrs, to):
-		// Nodes do not forward to such an address. Only a connection that starts on the node itself can reach the node that
-		// announces it.
+		// The endpoint is a load balancer IP. A node does not forward other clients' packets there, but its own connections
+		// reach the node that announces that IP.
 		announcement := t.AnnouncePlan().Lookup(to)
 		if announcement != nil && t.from.Kind == explain.FromNode && t.from.Node == node.Name {
 			if endpointNode := t.Snapshot.NodeByName(announcement.Node); endpointNode != nil && endpointNode != node {
 				return t.followNodeHop(node, endpointNode, endpoint)
 			}
 			for _, e := range t.LoadBalancers().BGPRouting(announcement).UsableEntries() {
-				if announcement.Node == "" && e.Node != node.Name { // through the router
+				if announcement.Node == "" && e.Node != node.Name { // the address is advertised only by BGP
 					return t.followNodeHop(node, t.Snapshot.NodeByName(e.Node), endpoint)
 				}
 			}
@@ -85,20 +85,18 @@ func (t *trace) followEndpoint(
 
 // nodeHop is a connection from one node to another.
 type nodeHop struct {
-	// fromNode and into are node names.
 	fromNode, toNode string
 	destination      netip.AddrPort
 	depth            int // number of earlier hops
 }
 
-// hopResult is the cached outcome of a nodeHop.
 type hopResult struct {
 	verdict explain.Verdict
 	reason  string
 }
 
-// followNodeHop follows a connection to another node, which applies its own Services. Each hop is followed only once:
-// if the endpoints of a Service are its own NodePorts, the number of paths multiplies with every hop.
+// followNodeHop follows a connection to another node, where that node's Service rules apply. Results are cached,
+// because a Service whose endpoints are its own NodePorts would otherwise cause exponentially many traces.
 func (t *trace) followNodeHop(from, into *model.Node, addr netip.AddrPort) (v explain.Verdict, why string) {
 	if t.hopCount >= maxHops {
 		return explain.Dropped, "the connection runs in a circle, because endpoints of Services lead back to the Services"
@@ -121,7 +119,7 @@ func (t *trace) followNodeHop(from, into *model.Node, addr netip.AddrPort) (v ex
 		return explain.Dropped, err.Error()
 	}
 
-	// No Service has the address. Trust a failure only if the node's sockets can be read.
+	// No Service has the address, so a process on the node must answer. Assume that one does if the sockets are unknown.
 	if r.Service == "" {
 		if _, known := t.nodeListens(into, addr); !known || r.Verdict == explain.Delivered {
 			return explain.Delivered, ""

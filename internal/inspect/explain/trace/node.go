@@ -53,7 +53,7 @@ func (t *trace) followNodeAddress(node *model.Node) {
 		if t.diagnoseLoopbackOnly(node) {
 			return
 		}
-	// The node's sockets cannot be read, so the remaining cases rely on hints that something listens there.
+	// The node's sockets cannot be read. The remaining cases guess whether a process listens on the port.
 	case addr.Port() == kubeletPort || t.FindBackend(func(b *model.Backend) bool { return b.Addr == addr }) != nil:
 		t.result.Deliver("no Service has NodePort %d/%s, but it is a port of %s itself",
 			addr.Port(), t.result.Protocol, node.Name)
@@ -73,7 +73,6 @@ func (t *trace) followNodeAddress(node *model.Node) {
 			t.result.Protocol, node.Name)
 	}
 
-	// The connection is refused, so suggest where the user may have meant to connect.
 	t.adviseNodePorts(addr.Port())
 	if len(t.result.Advice) == 0 {
 		t.adviseExposingService()
@@ -183,7 +182,7 @@ func (t *trace) deliverToOwnPod() bool {
 
 	declares := func(c model.Port) bool { return c.Port == addr.Port() && c.Protocol == t.to.Protocol }
 	state := t.InspectPodPort(pod, addr, t.to.Protocol)
-	if state.LoopbackOnly && t.to.Name != "" { // the name resolves to both 127.0.0.1 and ::1
+	if state.LoopbackOnly && t.to.Name != "" { // "localhost" also resolves to ::1, so try that
 		state = t.InspectPodPort(pod, netip.AddrPortFrom(netip.IPv6Loopback(), addr.Port()), t.to.Protocol)
 	}
 
@@ -200,8 +199,8 @@ func (t *trace) deliverToOwnPod() bool {
 	return true
 }
 
-// followIngressClassPort handles a connection to a port on which a node's proxy listens for an IngressClass with a dedicated
-// address. It returns false for other ports.
+// followIngressClassPort handles a connection to a port that a node's Ingress proxy opens for one IngressClass, because
+// the class has its own load balancer address. It returns false for other ports.
 func (t *trace) followIngressClassPort(n *model.Node) bool {
 	plan := t.RoutePlan("")
 	port := t.result.Addr.Port()
@@ -228,8 +227,8 @@ func (t *trace) followIngressClassPort(n *model.Node) bool {
 	return false
 }
 
-// diagnoseLoopbackOnly reports whether a process on the node listens on the port, but not at the requested address, and
-// records that as the root cause. It reads the node's sockets through any hostNetwork pod.
+// diagnoseLoopbackOnly reports whether a process on the node listens on the right port but at another address, usually
+// 127.0.0.1. If so, it records that as the root cause. Any hostNetwork pod gives access to the node's sockets.
 func (t *trace) diagnoseLoopbackOnly(n *model.Node) bool {
 	if t.Pods == nil {
 		return false

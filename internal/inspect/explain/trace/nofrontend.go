@@ -44,8 +44,8 @@ func (t *trace) followWithoutFrontend() {
 	t.followOutsideAddress()
 }
 
-// failAtServiceAddress fails a connection to a Service's address at a port that is not served there. It returns false
-// for an externalIP, because its other ports do not belong to the Service.
+// failAtServiceAddress fails a connection that goes to a Service's address, but to a port that the Service does not
+// serve. It returns false for an externalIP, where another program may use the port.
 func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 	addr := t.result.Addr
 	isBalancerAddr := func(f model.Frontend) bool {
@@ -62,7 +62,7 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 		adviseExternalAddresses(t.result, svc)
 	case slices.Contains(svc.ClusterIPs, addr.Addr()):
 		t.result.Refuse(model.PortMissing, "Service %s has no port %d/%s", svc.Name, addr.Port(), t.result.Protocol)
-		if t.IPTables { // iptables mode has rules only for the Service's ports; other packets take the default route
+		if t.IPTables { // in iptables mode, kube-proxy does not reject unknown ports
 			t.result.Verdict = explain.Dropped
 		}
 		adviseOnMissingPort(t.result, svc, addr.Port())
@@ -83,8 +83,8 @@ func (t *trace) failAtServiceAddress(svc *model.Service) bool {
 	return true
 }
 
-// adviseOnMissingPort lists the ports of a Service that lacks the requested one. It recognizes three common mistakes: using the
-// NodePort, the wrong protocol, or the targetPort.
+// adviseOnMissingPort lists the ports of a Service that lacks the requested one. It recognizes three common mistakes:
+// using the NodePort, the wrong protocol, or the targetPort.
 func adviseOnMissingPort(r *explain.Result, svc *model.Service, port uint16) {
 	r.Advise("its ports are %s", explain.FormatPorts(svc))
 	finding := model.Finding{
@@ -92,7 +92,7 @@ func adviseOnMissingPort(r *explain.Result, svc *model.Service, port uint16) {
 		Fix:  fmt.Sprintf("connect to one of these ports, or add port %d to the Service", port),
 	}
 
-	// The checks below may replace finding with a more precise one. The deferred call records the final value.
+	// The deferred call records finding, which the loops below may replace with a more precise one.
 	r.Object = explain.ServiceRef(svc.Name)
 	defer func() { r.SetRootCause(finding) }()
 
@@ -130,8 +130,8 @@ func adviseOnMissingPort(r *explain.Result, svc *model.Service, port uint16) {
 	}
 }
 
-// setMachineAsBackend makes the machine at the destination address the only backend. source is the client address that the
-// machine sees, and why is the reason for it.
+// setMachineAsBackend makes the machine at the destination address the only backend. source is the client address that
+// the machine sees, and why is the reason for it.
 func (t *trace) setMachineAsBackend(source, why string) {
 	backend := explain.Backend{
 		Addr:         t.result.Addr,
@@ -151,7 +151,7 @@ func (t *trace) setMachineAsBackend(source, why string) {
 func (t *trace) followPodIP(addr netip.AddrPort) bool {
 	node := t.NodeByPodIP(addr.Addr())
 	backend := t.BackendAt(addr.Addr())
-	// Look the pod up if no Service has this endpoint, or if the endpoint names no pod and is in no pod range.
+	// If the endpoints do not show that the address is a pod's, ask the API for a pod with this address.
 	if backend == nil || (node == nil && backend.Pod == "") {
 		backend = t.podWithoutService(addr, node)
 	}
@@ -210,9 +210,9 @@ func (t *trace) followOutsideAddress() {
 	}
 }
 
-// podWithoutService returns a backend for the pod at addr, which no Service needs to select. It returns nil if there is
-// no such pod. node is the node whose pod range contains addr, or nil. If pods cannot be read, every address in that
-// range counts as a pod.
+// podWithoutService finds the pod at addr, whether or not a Service selects it, and returns it as a backend. It returns
+// nil if there is no such pod. node is the node whose pod CIDR contains addr, or nil. If pods cannot be read, every
+// address in that CIDR is assumed to be a pod.
 func (t *trace) podWithoutService(addr netip.AddrPort, node *model.Node) *model.Backend {
 	b := &model.Backend{Addr: addr, Ready: true, Serving: true}
 	switch {
@@ -224,7 +224,7 @@ func (t *trace) podWithoutService(addr netip.AddrPort, node *model.Node) *model.
 	}
 
 	pod, ok := t.Pods.PodByIP(addr.Addr())
-	if !ok && node != nil { // the API finds pods only by their first address
+	if !ok && node != nil { // PodByIP misses the second address of a dual-stack pod
 		for _, other := range t.Pods.PodsOnNode(node.Name) {
 			if other.SecondaryAddr == addr.Addr() {
 				pod = other
@@ -318,8 +318,8 @@ func (t *trace) adviseServiceNodePorts(svc *model.Service, port uint16) {
 	}
 }
 
-// markAddressOwnerUnknown marks the verdict for an unused Service or pod address as uncertain if the input is
-// manifests. Only a running cluster allocates these addresses.
+// markAddressOwnerUnknown marks the verdict as unknown if explain reads manifests. They do not say which Service or pod
+// gets an address, so an address that looks unused may be in use.
 func (t *trace) markAddressOwnerUnknown() {
 	if t.FromManifests {
 		t.result.RecordUnknown(model.Unchecked.Findingf("the files do not say which Service or pod gets the address %s",

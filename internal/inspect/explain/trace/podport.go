@@ -24,7 +24,7 @@ type backendPortCheck struct {
 	*cause.Cluster
 	result             *explain.Result
 	protocol           model.Protocol
-	backendDeclaresH2C bool // set if a backend declares cleartext HTTP/2; copied to explain.ClientTarget
+	backendDeclaresH2C bool // a backend's port is declared for HTTP/2 without TLS
 }
 
 // checkBackendPorts checks that the pods that receive the connection listen on the port and expect its protocol.
@@ -35,7 +35,7 @@ func (t *trace) checkBackendPorts() {
 		backends = t.result.HTTP.Backends
 	}
 
-	// No route has grouped the backends, so they form one group. Without a proxy, the client chooses the protocol.
+	// Only Gateway and Traefik routes split the backends into groups. Otherwise, check all backends as one group.
 	if len(groups) == 0 {
 		if t.to.URL != nil && t.result.HTTP == nil && (t.result.Gateway == nil || !t.result.Gateway.Proxied) {
 			t.backendHop = explain.Hop{Protocol: explain.URLProtocol(t.to.URL)}
@@ -52,8 +52,9 @@ func (t *trace) checkBackendPorts() {
 	t.backendDeclaresH2C = check.backendDeclaresH2C
 }
 
-// checkGroup checks that the backends of one group listen on their port and expect its protocol, and that the selector
-// is not too wide. The group's Service is nil if the client has chosen the port itself.
+// checkGroup checks that the backends of one Service listen on their port and expect the protocol that is sent to them.
+// It also warns if the selector matches unrelated pods. group.service is nil if the client connects to the pods
+// directly.
 func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain.Backend) {
 	service := group.service
 	backends := allBackends[group.start:group.end]
@@ -76,7 +77,6 @@ func (pc *backendPortCheck) checkGroup(group backendGroup, allBackends []explain
 		pod, ok := pods(backend.Pod)
 		switch {
 		case ok:
-			// Inspect the pod's port. Also remember which workloads declare the port, for reportWideSelector.
 			selected.addPod(pod)
 			if state := check.Add(pc.Cluster, pod, backend.Addr); state.RefusalReason != "" {
 				backend.Verdict = explain.Refused
@@ -162,8 +162,8 @@ func probeHint(fromManifests bool) string {
 	return explain.ProbeHint
 }
 
-// reportClosedPorts reports the pods that do not seem to listen on the port. The connection is refused if no backend
-// remains, and doubtful otherwise.
+// reportClosedPorts reports the pods that do not seem to listen on the port. If no working backend remains, the
+// connection is refused. Otherwise the result only gets a doubt.
 func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends []explain.Backend) {
 	anyDelivered := slices.ContainsFunc(backends, func(c explain.Backend) bool { return c.Verdict == explain.Delivered })
 	switch {
@@ -194,8 +194,8 @@ func (pc *backendPortCheck) reportClosedPorts(check *cause.PortCheck, backends [
 	})
 }
 
-// adviseUnselectedPod suggests a pod that declares the Service's targetPort but that no Service selects. The selector
-// may be meant for that pod.
+// adviseUnselectedPod looks for a pod that declares the targetPort of s but that no Service selects. The user may have
+// meant the selector to match that pod.
 func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
 	services := slices.Collect(pc.Snapshot.ServicesInNamespace(s.Name.Namespace))
 	for _, p := range pc.Pods.PodsInNamespace(s.Name.Namespace) {
@@ -210,14 +210,14 @@ func (pc *backendPortCheck) adviseUnselectedPod(s *model.Service, port uint16) {
 	}
 }
 
-// checkProtocol compares the protocol that a hop sends with the one that its backends expect. A certain mismatch fails
-// the request if affectsAll is set, which means that there are no other backends.
+// checkProtocol checks that the backends expect the protocol (HTTP, TLS or h2c) that is sent to them. A mismatch is
+// normally only a doubt. It fails the request if it is certain and affectsAll is set, meaning that the request has no
+// other backends.
 func (pc *backendPortCheck) checkProtocol(
 	hop explain.Hop, svc *model.Service, backends []explain.Backend, affectsAll bool,
 	pods func(string) (model.Pod, bool),
 ) {
-	// The zero Sender is the client, so this means that the client itself sends plain HTTP.
-	sendsPlainHTTP := hop == explain.Hop{Protocol: explain.PlainHTTP}
+	sendsPlainHTTP := hop == explain.Hop{Sender: explain.SenderClient, Protocol: explain.PlainHTTP}
 	var firstMismatch model.Finding
 	for _, backend := range backends {
 		if backend.Verdict != explain.Delivered || backend.ForwardsToService {

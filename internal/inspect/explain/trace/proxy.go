@@ -68,7 +68,8 @@ func (t *trace) followRequest() {
 		}
 	}
 
-	// Another controller may take the backend from an annotation or an ExternalName. The trace ends there.
+	// A third-party controller may find its backend through an annotation or an ExternalName. explain cannot follow
+	// either.
 	t.targetPortService = service
 	if t.APIOnly && match.Rule != nil && match.Rule.FirstPool().PortName == cause.UseAnnotationPort {
 		r.Deliver("the Ingress controller does what an annotation says about %s", match.Rule.FirstPool().Service.Name)
@@ -112,7 +113,7 @@ func (t *trace) setRequestVerdict(
 	} else if match.Pool != nil && match.Pool.Ready() {
 		verdict = explain.Delivered
 		host := req.Host
-		// A snippet that omits the usual proxy headers also determines the Host header.
+		// An nginx snippet that suppresses the default proxy headers also changes the Host header.
 		if run := match.Rule.SnippetResult; run != nil && run.OmitProxyHeaders {
 			host = match.Rule.Policy.Host.String()
 		}
@@ -129,7 +130,6 @@ func (t *trace) setRequestVerdict(
 
 	r.SetVerdict(verdict, model.RouteMissing, "the Ingress proxy answers: %s", match.Outcome)
 	r.Advice = append(r.Advice, match.Advice...)
-	// Look for doubts if the request is forwarded, and for the root cause if it is refused.
 	switch {
 	case len(req.Backends) > 0 && service != nil:
 		t.recordBackendPath(match.Rule)
@@ -142,7 +142,7 @@ func (t *trace) setRequestVerdict(
 	case verdict == explain.Delivered:
 	case len(match.Unserved) > 0:
 		r.SetRootCause(match.Unserved[0])
-	case len(match.Advice) > 0: // the plan's advice names the cause
+	case len(match.Advice) > 0:
 		r.SetRootCause(t.diagnoseRule(match, service))
 	case match.AmbiguousPath:
 		r.Advise(`remove control characters and hidden ".." from the path, in the URL or in the redirect that leads to it`)
@@ -186,7 +186,8 @@ func (t *trace) diagnoseRule(match route.Explanation, service *model.Service) mo
 	switch {
 	case finding.Code == model.BackendPortMissing:
 		return finding.Fixf("in %s, name a port of the Service: %s", match.Rule.Source, explain.FormatPorts(service))
-	// The rule fails closed, either because of the class's parameters or, in the next case, its own annotations.
+	// The next two cases are rules that refuse all requests (fail closed): because of invalid IngressClass parameters, or
+	// because of the annotations of the Ingress.
 	case match.Rule.Controller != nil && !match.Rule.Controller.IsTakenOver() &&
 		len(match.Rule.Controller.FailClosedSettings) > 0:
 		finding.Fix = cause.InvalidParametersFix
@@ -211,7 +212,6 @@ func (t *trace) diagnoseWrongDestination(match route.Explanation) (finding model
 		}
 	}
 
-	// Suggest exposing a Service only if the query's namespace has no Ingress at all.
 	for ing := range t.Snapshot.Ingresses() {
 		if ing.Name.Namespace == t.to.Namespace {
 			return finding
@@ -258,8 +258,8 @@ func (t *trace) recordProxyHop(plan *route.Plan, match route.Explanation) {
 	}
 }
 
-// checkIngressPathsMeantAsPatterns looks for Ingress paths of the host that are written as patterns but matched literally. It
-// skips paths that their controller may interpret differently.
+// checkIngressPathsMeantAsPatterns looks for Ingress paths, such as "/api/*", that look like patterns but are compared
+// literally. It skips paths that a third-party controller may really treat as patterns.
 func (t *trace) checkIngressPathsMeantAsPatterns(plan *route.Plan, match route.Explanation) {
 	host := plan.Port(route.IngressPort(t.to.UsesTLS())).Host(t.to.Host())
 	if host == nil || (match.Rule == nil && !match.NotFound) {
@@ -272,7 +272,7 @@ func (t *trace) checkIngressPathsMeantAsPatterns(plan *route.Plan, match route.E
 			return true
 		}
 		_, likely := t.Ingresses().IsNginxCompatible(ing)
-		return !likely && r.Type == model.PathStringPrefix // other controllers are free to read this type as they like
+		return !likely && r.Type == model.PathStringPrefix // the pathType ImplementationSpecific
 	})
 	t.checkPathsMeantAsPatterns(rules, match.Rule)
 }
@@ -325,12 +325,12 @@ func describeCertificate(match route.Explanation, defaultCert *model.Certificate
 	return fmt.Sprintf("the certificate of Secret %s, for %s", hostTLS.Secret, names)
 }
 
-// followTCPUDPServicePort continues behind the Ingress proxy if the frontend is a port from the tcp-services or udp-services
-// ConfigMap. It reports whether the frontend is such a port.
+// followTCPUDPServicePort continues behind the Ingress proxy if the frontend is a port from the tcp-services or
+// udp-services ConfigMap. It reports whether the frontend is such a port.
 func (t *trace) followTCPUDPServicePort(proxySvc *model.Service, f model.Frontend) bool {
 	r := t.result
 	streams := t.RoutePlan(t.proxyNode()).Streams(nil)
-	// Find the stream with this Service's class, protocol and port. Classes at the shared address count as "".
+	// Find the ConfigMap entry for this class, protocol and port. A class without its own address has the name "" here.
 	i := slices.IndexFunc(streams, func(s *route.Stream) bool {
 		class := ""
 		if s.Class.Placement == model.AtDedicatedAddress {

@@ -45,15 +45,15 @@ func (t *trace) checkProxyScheme() bool {
 	return false
 }
 
-// checkPathsMeantAsPatterns looks for a rule whose path is written as a pattern for this request, but is matched literally.
-// used is the rule that matched, or nil.
+// checkPathsMeantAsPatterns looks for a rule with a path such as "/api/*", which was probably meant to match the
+// request but is compared literally. used is the rule that did match, or nil.
 func (t *trace) checkPathsMeantAsPatterns(rules []*table.Rule, used *table.Rule) {
 	path := t.to.URL.Path
 	for _, r := range rules {
 		finding, start := cause.DiagnoseLiteralPattern(r.Source, cmp.Or(r.OriginalPath, r.Path), r.Type)
 		switch {
 		case finding.Text == "" || !strings.HasPrefix(path+"/", start):
-		// No rule matches, so the literal pattern is the cause of the failure.
+		// No rule matches, so this path is the cause of the failure.
 		case used == nil:
 			t.result.SetDiagnosis(finding)
 			t.result.Advice = append([]string{finding.String()}, t.result.Advice...)
@@ -110,7 +110,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		return
 	}
 
-	// chain holds the URLs visited so far. The first is normalized like a redirect, so that a loop back to it is found.
+	// chain holds the URLs visited so far. Normalize the first one, so that a redirect back to it compares as equal.
 	chain := []string{cmp.Or(explain.ResolveRedirect(t.to.URL, t.to.URL.String()), t.to.URL).String()}
 	for last.result.Verdict == explain.Delivered && last.result.Target.RedirectURL != nil {
 		to := last.result.Target.RedirectURL
@@ -135,7 +135,7 @@ func (t *trace) followRedirects(w explain.World, q explain.Query) {
 		}
 
 		last = next
-		// Finalize the last trace, or one with a bad certificate. That fails the request and so ends the loop.
+		// Finalize a trace that ends the chain. A bad certificate ends it too, because finalize then fails the request.
 		if last.result.Target.RedirectURL == nil || last.certificateProblem.Text != "" {
 			last.finalize()
 		}
@@ -168,7 +168,7 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	}
 
 	g := last.result.Gateway
-	// The default text is for a URL that redirects to itself. Replace it for a longer loop, or a Gateway's TLS listener.
+	// The finding above describes a URL that redirects to itself. Two other kinds of loop need a different text.
 	switch {
 	case chain[len(chain)-1] != chain[len(chain)-2] && !explain.TooManyRedirects(chain):
 		finding.Text = fmt.Sprintf("%s redirects back to %s", last.backendHop.Object, explain.ShortenURL(chain[len(chain)-1]))
@@ -183,8 +183,8 @@ func (t *trace) failRedirectLoop(chain []string, last *trace) {
 	t.result.FailRequest(explain.FaultRedirect, explain.RedirectLoopReason(chain), finding)
 }
 
-// hasRulesForHost reports whether an Ingress or a route names a host. Rules for all hosts do not count, because a redirect
-// usually leads to another machine then.
+// hasRulesForHost reports whether an Ingress or a Gateway route names a host. Catch-all rules do not count, because a
+// host that only they match usually belongs to a server outside the cluster.
 func (t *trace) hasRulesForHost(host string) bool {
 	_, parent, _ := strings.Cut(host, ".")
 	matchesHost := func(r model.IngressRule) bool { return r.Host == host || r.Host == "*."+parent }
@@ -196,7 +196,7 @@ func (t *trace) hasRulesForHost(host string) bool {
 	return t.hasGatewayRouteForHost(host)
 }
 
-// hasGatewayRouteForHost reports whether a route names a host.
+// hasGatewayRouteForHost reports whether any Gateway API route has host among its hostnames.
 func (t *trace) hasGatewayRouteForHost(host string) bool {
 	for r := range t.Snapshot.GatewayAPI.Routes.Values() {
 		if cause.HasHost(r, host) {
@@ -206,8 +206,8 @@ func (t *trace) hasGatewayRouteForHost(host string) bool {
 	return false
 }
 
-// finalize applies any certificate problem to the verdict, and completes the diagnosis. Other failures take precedence,
-// because they also affect clients that skip certificate verification.
+// finalize completes the result. An invalid certificate fails the request only if nothing else does, because other
+// failures also affect clients that skip certificate verification.
 func (t *trace) finalize() {
 	r := t.result
 	finding := t.certificateProblem

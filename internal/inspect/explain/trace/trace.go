@@ -25,14 +25,15 @@ type trace struct {
 	// targetPortService is the Service whose targetPort determines the backends' port. It is nil if the client connects
 	// to the backends directly.
 	targetPortService    *model.Service
-	triedExternalAddress bool           // followExternalAddress has run, and must not run again
+	triedExternalAddress bool           // keeps followExternalAddress from running twice
 	reachedProxyService  *model.Service // Service through which the connection reached an Ingress proxy; may be nil
-	controllerService    *model.Service // Service of an Ingress controller that the trace started at; may be nil
-	// backendGroups replaces targetPortService if a Gateway or Traefik route has chosen the Services.
+	controllerService    *model.Service // the Ingress controller's Service, if the path to it was skipped
+	// backendGroups says which Service each backend belongs to. It is set only for Gateway and Traefik routes, which can
+	// have several backend Services.
 	backendGroups []backendGroup
 	// evidenceOfSuccess describes evidence that the connection works although the trace says that it fails.
 	evidenceOfSuccess  string
-	backendHop         explain.Hop   // connection from the proxy to its backends, unless backendGroups is set
+	backendHop         explain.Hop   // the last hop of the request, which reaches the backends
 	redirectLocation   string        // Location header of the proxy's redirect, if any
 	certificateProblem model.Finding // why clients reject the proxy's certificate
 
@@ -42,11 +43,11 @@ type trace struct {
 	backendDeclaresH2C bool
 
 	err           error // set if the query is invalid
-	kernelQueried bool  // the rules were read from the node that selects the backend
+	kernelQueried bool  // the node's nftables rules were read
 
 	evaluator  *policy.Evaluator     // created on first use
 	hopCount   int                   // number of nodes that the connection has passed already
-	hopResults map[nodeHop]hopResult // shared by all traces of a query
+	hopResults map[nodeHop]hopResult // cache for followNodeHop, shared by all traces of a query
 }
 
 // traceNextConnection traces a follow-up connection, such as the hop to another node, and returns its separate result.
@@ -62,8 +63,8 @@ func (t *trace) traceNextConnection(from client, to netip.AddrPort, p model.Prot
 	return next.result, next.followAddress(to.Addr())
 }
 
-// followName resolves the destination's name and continues at its address. For an external client, a load balancer host
-// name leads to its Service.
+// followName resolves the destination's name and continues at its address. If an external client uses the host name of
+// a cloud load balancer, the trace continues at that load balancer's Service.
 func (t *trace) followName() error {
 	for s := range t.Snapshot.Services() {
 		if t.from.Kind != explain.FromLAN {
@@ -113,7 +114,7 @@ func (t *trace) checkExternalNamePorts(s *model.Service) {
 // followService traces a destination of the form svc/NAME, which needs no DNS lookup.
 func (t *trace) followService() error {
 	svc := t.Snapshot.Service(t.to.Service)
-	// Ask DNS too, for its advice on a missing Service or a broken alias.
+	// dns.Explain provides the advice for a missing Service, or for an ExternalName that points at one.
 	why, broken := dns.Explain(t.Snapshot, t.Zone, t.ServiceFQDN(t.to.Service))
 	switch {
 	case !t.IsNamespaceVisible(t.to.Service.Namespace):
@@ -127,7 +128,7 @@ func (t *trace) followService() error {
 		} else {
 			t.result.Advise("%s", t.KubectlAdvice("`kubectl get services -A` lists all Services"))
 		}
-	case svc.Type == model.TypeExternalName && lookup.UsesClusterDNS(t.World, t.from.Origin): // reachable only through DNS
+	case svc.Type == model.TypeExternalName && lookup.UsesClusterDNS(t.World, t.from.Origin): // a DNS alias
 		t.result.Service = svc.Name.String()
 		t.to.Name = t.ServiceFQDN(svc.Name) + "."
 		return t.followName()
@@ -186,14 +187,14 @@ func (t *trace) followAddress(addr netip.Addr) error {
 		t.from.entryNode = n
 		t.result.Notef("this machine has a route to %s through %s", addr, n.Name)
 	}
-	// Loopback means the client itself, except for external clients: `minikube tunnel` gives this address to Services.
+	// For a pod or node, loopback means the client itself. For an external client it may be a Service, because `minikube
+	// tunnel` gives Services the address 127.0.0.1.
 	if addr.IsLoopback() && t.from.Kind != explain.FromLAN {
 		t.followLoopback()
 		return nil
 	}
 
 	svc, frontend, ok := t.FrontendAt(t.result.Addr, t.to.Protocol)
-	// The user gave no protocol, so try UDP if there is no TCP frontend.
 	if !ok && t.to.ProtocolGuessed {
 		if svc, frontend, ok = t.FrontendAt(t.result.Addr, model.UDP); ok {
 			t.to.Protocol = model.UDP
@@ -282,9 +283,8 @@ func (t *trace) resolvePort(addr netip.Addr) (uint16, error) {
 	return t.resolveServicePort(svc)
 }
 
-// resolveServicePort returns the number of the destination's port in a Service that has ports. If the query has no
-// port, it takes the first one with a fitting protocol. If the protocol was only guessed, it switches to that of the
-// port.
+// resolveServicePort returns the number of the Service port that the query means. svc must have ports. If the query has
+// no port, the first port with a matching protocol is used. If the query has no protocol, the trace adopts the port's.
 func (t *trace) resolveServicePort(svc *model.Service) (uint16, error) {
 	if n := explain.ParsePort(t.to.Port); n != 0 {
 		return n, nil
@@ -328,7 +328,7 @@ func (t *trace) proxyNode() string {
 	return t.result.Node
 }
 
-// addUncheckedAssumptions lists as unchecked the assumptions that were made about an object when the cluster was read.
+// addUncheckedAssumptions adds to NotChecked whatever had to be assumed about an object when it was read.
 func (t *trace) addUncheckedAssumptions(o model.ObjectRef) {
 	t.result.NotChecked.Add(model.Unchecked.Findings(t.Assumptions[o].Unchecked...)...)
 }

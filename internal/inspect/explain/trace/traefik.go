@@ -47,7 +47,7 @@ func (t *trace) startAtTraefik() bool {
 // followTraefik follows a request through Traefik's routes. It returns false if an Ingress or a Gateway is more likely
 // to take it.
 func (t *trace) followTraefik() bool {
-	// A proxy Service without a selector is not Traefik's.
+	// Traefik's Service always has a selector, so a Service without one belongs to another proxy.
 	reachedOtherProxy := t.reachedProxyService != nil && t.reachedProxyService.Selector == ""
 	if len(t.ThirdParty.Routes) == 0 || t.to.Ingress != nil || reachedOtherProxy || t.Traefik().IsAbsent() {
 		return false
@@ -64,7 +64,7 @@ func (t *trace) followTraefik() bool {
 		return c.Matches == netpol.Yes
 	})
 	unknownToTraefik := len(candidates)+len(hostRoutes) == 0
-	// Leave the request to Ingresses and Gateways if only they match for sure, or if Traefik has nothing for it.
+	// Leave the request to an Ingress or a Gateway if one matches and Traefik may not, or if Traefik has no related route.
 	if (hasOtherRule && !traefikMatches) || (unknownToTraefik && t.clusterHasIngresses()) {
 		t.recordUncertainTraefikRoute(candidates)
 		return false
@@ -96,7 +96,8 @@ func (t *trace) clusterHasIngresses() bool {
 	return false
 }
 
-// recordUncertainTraefikRoute records that the first candidate, whose rule could not be evaluated, may take the request.
+// recordUncertainTraefikRoute marks the result as unknown, because explain cannot tell whether the first candidate
+// matches the request.
 func (t *trace) recordUncertainTraefikRoute(candidates []cause.TraefikCandidate) {
 	if len(candidates) > 0 {
 		t.result.RecordUnknown(facts.TraefikCaveatf("%s may take the request: %s", candidates[0],
@@ -104,8 +105,8 @@ func (t *trace) recordUncertainTraefikRoute(candidates []cause.TraefikCandidate)
 	}
 }
 
-// chooseTraefikRoute returns the first valid route that matches, or else the first that may match. skipped describes
-// the first invalid route that Traefik passes over.
+// chooseTraefikRoute returns the first valid route that certainly matches, or else the first one that may match. If
+// Traefik skips an invalid route on the way, skipped says why.
 func (t *trace) chooseTraefikRoute(
 	candidates []cause.TraefikCandidate,
 ) (chosen *facts.TraefikRoute, skipped model.Finding) {
@@ -120,7 +121,7 @@ func (t *trace) chooseTraefikRoute(
 			t.recordUncertainTraefikRoute(candidates[i:])
 			chosen = cmp.Or(chosen, c.TraefikRoute)
 		default:
-			// This route matches, but the next one may tie with it. For the last route, next is the route itself.
+			// This route matches. If the next route has the same priority, Traefik may choose either.
 			next := candidates[min(i+1, len(candidates)-1)]
 			if next.Priority == c.Priority && (next.Ref != c.Ref || next.Rule != c.Rule) {
 				t.result.RecordUnknown(facts.TraefikCaveatf("%s has the same priority as %s, so Traefik may choose either",
@@ -185,8 +186,7 @@ func (t *trace) followTraefikRoute(route *facts.TraefikRoute) {
 		case s == nil:
 			uncheckedBackend = "Service " + b.Service.String()
 			r.RecordUnknown(facts.TraefikCaveatf("this account may not read %s", uncheckedBackend))
-		// Traefik.Problems has ruled out a wrong port, so this is an ExternalName Service.
-		case port == nil:
+		case port == nil: // an ExternalName Service, which has no endpoints
 			uncheckedBackend = s.ExternalName
 			if !b.FollowsExternalName {
 				r.RecordUnknown(facts.TraefikCaveatf("Service %s is an ExternalName, which Traefik follows only with "+
