@@ -33,24 +33,24 @@ type API struct {
 	Board  *status.Board
 	Log    *slog.Logger
 	Events record.EventRecorder // see StartEventRecorder
-	// FormerNetworks are the subnets that the nodes used to be in; see ipam.ExplainOutsideSubnet.
+	// FormerNetworks are the subnets that the nodes were in before they moved to another network.
 	FormerNetworks []netip.Prefix
 }
 
 // StartEventRecorder returns a recorder that sends Events to the API server until stop is called.
 func StartEventRecorder(client kubernetes.Interface) (recorder record.EventRecorder, stop func()) {
-	// To count repeats, client-go keeps 4,096 Events forever by default, and each one keeps heap memory from being freed.
-	// minato does not repeat the Event for a lasting problem, so a small cache is enough.
+	// client-go caches 4,096 Events by default to detect repeats, and never frees them. minato records a lasting problem
+	// only once, so a small cache is enough and saves memory.
 	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{LRUCacheSize: 32}))
 	b.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: client.CoreV1().Events("")})
 	return b.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "minato"}), b.Shutdown
 }
 
-// WatchSnapshots calls reconcile for every new complete snapshot, and whenever wakeup receives. If reconcile returns a
-// positive delay, it is called again after that delay with due set to true.
+// WatchSnapshots calls reconcile for every new complete snapshot, and for every signal on wakeup. If reconcile returns
+// a positive delay, it is called again after that delay, with due set to true.
 //
-// If reconcile panics, the objects that caused the panic are quarantined, and the next call has due set. WatchSnapshots
-// returns nil when ctx is canceled.
+// If reconcile panics, the objects that caused the panic are quarantined (left out of later snapshots), and reconcile
+// is retried with due set to true. WatchSnapshots returns nil when ctx is canceled.
 func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 	reconcile func(s *model.Snapshot, due bool) (requeueAfter time.Duration)) error {
 	changed, cancel := a.Source.Subscribe()
@@ -97,8 +97,8 @@ func (a API) WatchSnapshots(ctx context.Context, wakeup <-chan struct{},
 	}
 }
 
-// newRecorder returns an Event recorder for the problems that one writer finds. onDue, if not nil, is called for each
-// problem that has outlasted its delay.
+// newRecorder returns an Event recorder for one writer. onDue, if not nil, is called for each problem that lasts long
+// enough to get an Event.
 func (a API) newRecorder(onDue func(model.ConfigObject, events.Warning)) *events.Recorder {
 	return events.New(events.Config{Client: a.Client, Events: a.Events, Log: a.Log, OnPersistentProblem: onDue})
 }

@@ -15,7 +15,7 @@ import (
 type DNSConfigWriter struct {
 	API
 	Check    func(*model.DNSConfig) []model.DNSProblem
-	InDNSPod bool // the writer runs in a DNS pod, and records nothing while agents serve the cluster's DNS
+	InDNSPod bool // if true, no Events are recorded while the agents, not the DNS pods, serve DNS
 }
 
 // Run records Events until ctx is canceled. It always returns nil.
@@ -29,14 +29,13 @@ func (w DNSConfigWriter) Run(ctx context.Context) error {
 			return 0
 		}
 
-		recorder.Replace("DNS", 0, nil) // clear first, so that every edit repeats the Events of unchanged problems
+		recorder.Replace("DNS", 0, nil) // forget the old problems, so that each edit records their Events again
 		recorder.Replace("DNS", 0, w.findProblems(s.DNS))
 		checked = s.DNS
 		return 0
 	})
 }
 
-// findProblems checks a DNS configuration, and groups its problems by ConfigMap.
 func (w DNSConfigWriter) findProblems(c *model.DNSConfig) events.ProblemsByObject {
 	problems := events.ProblemsByObject{}
 	for _, p := range w.Check(c) {

@@ -12,11 +12,11 @@ import (
 	"minato/internal/model"
 )
 
-// EnsureDNSPodLabel labels a minato DNS pod so that the cluster's DNS Service selects it. It does nothing if another
-// DNS server is in use. The migration puts the label into the pod template, but applying the chart can remove it again.
+// EnsureDNSPodLabel gives a minato DNS pod the label that the cluster's DNS Service selects, unless another DNS server
+// is in use. `minato migrate` adds the label to the pod template, but a later Helm upgrade can remove it.
 //
-// If it returns an error, the pod must not become ready. Otherwise a rollout would replace pods that receive queries
-// with pods that do not.
+// If EnsureDNSPodLabel returns an error, the pod must not become ready. Otherwise a rollout would replace labeled pods
+// with unlabeled ones, which receive no queries.
 func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 	pods := a.Client.CoreV1().Pods(model.DNSService.Namespace)
 	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: model.DNSSelector})
@@ -28,7 +28,7 @@ func (a API) EnsureDNSPodLabel(ctx context.Context, pod string) error {
 		return p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded
 	})
 
-	// Once a minato pod has the label, a CoreDNS pod counts only if it is ready.
+	// Any CoreDNS pod blocks the takeover. But if a minato pod already has the label, only a ready CoreDNS pod does.
 	minatoHasLabel := slices.ContainsFunc(servers, isMinatoDNS)
 	for _, server := range servers {
 		if server.Name == pod {

@@ -26,9 +26,10 @@ func IsServedByAgents(svc *model.Service) bool {
 	return selectsLabel(svc, agentLabel) && svc.HasReadyBackend()
 }
 
-// DNSOutageWriter records an Event on each DNS Service that does not reach a DNS server. That can happen when the
-// agents serve DNS, because other tools assume CoreDNS's label and port, and the agents have neither. Only the leader
-// runs it.
+// DNSOutageWriter records an Event on each DNS Service whose queries reach no DNS server. Only the leader runs it.
+//
+// This happens when the agents serve DNS and a tool such as kubeadm points the Service at CoreDNS's label or port,
+// which the agents do not have.
 type DNSOutageWriter struct {
 	API
 	Port        uint16        // port on which the agents serve DNS

@@ -18,8 +18,8 @@ import (
 // reasonOtherLoadBalancer is the Event reason for a Service that minato leaves to another load balancer.
 const reasonOtherLoadBalancer = "StandingAside"
 
-// reportOtherLoadBalancer records an Event on each LoadBalancer Service, and a note on the status board, to say that another load
-// balancer assigns the addresses.
+// reportOtherLoadBalancer records an Event on each LoadBalancer Service, and a note on the status board, to say that
+// another load balancer assigns the addresses.
 func (w *AddressWriter) reportOtherLoadBalancer(s *model.Snapshot) {
 	l := s.LoadBalancing
 	if l == nil {
@@ -51,7 +51,6 @@ func (w *AddressWriter) reportOtherLoadBalancer(s *model.Snapshot) {
 // objects of one manifest arrive one by one, so at first they refer to objects that are still missing.
 const configDebounceDelay = time.Second
 
-// observedConfig is a load balancer configuration and the time when it was first seen.
 type observedConfig struct {
 	*model.LoadBalancing
 	firstSeenAt time.Time
@@ -69,7 +68,7 @@ func (w *AddressWriter) recordConfigEvents(
 		return wait
 	}
 
-	// An object without a kind represents the default configuration.
+	// The built-in default configuration has no API object, so its Kind is empty.
 	exists := func(o model.ConfigObject) bool { return o.Kind == "" || slices.Contains(l.Objects, o) }
 	problems := events.ProblemsByObject{}
 	for _, n := range notes {
@@ -103,7 +102,7 @@ func (a API) logConfig(o model.ConfigObject, reason, text string) {
 // invalidConfigEffect returns a sentence to append to the message about an invalid object. It tells the user which
 // configuration applies in the meantime.
 func invalidConfigEffect(l *model.LoadBalancing) string {
-	if l.Problem == "" { // the invalid object configures BGP, which does not affect allocation
+	if l.Problem == "" { // no pool problem, so the invalid object is a BGP setting
 		return ". Its last valid version, if it has one, stays in force"
 	}
 	if len(l.Pools) == 0 {
@@ -141,7 +140,6 @@ func describeUnmetRequests(p *ipam.Plan) string {
 	return joinFirstFew(messages)
 }
 
-// joinFirstFew joins texts with semicolons, and truncates a long list.
 func joinFirstFew(texts []string) string {
 	return strings.Join(plural.Truncate(texts, 3), "; ")
 }

@@ -35,15 +35,15 @@ type IngressConfig struct {
 	// ProxyPorts is nil if manifests provide the IngressClass and the proxy Service, whose endpoints Kubernetes then
 	// manages by selector. In that case the writer only writes the status of Ingresses.
 	ProxyPorts func(node string) (ports routes.Ports, known bool)
-	// ListensOnTargetPort reports whether a node's proxy listens on a target port of a class with a dedicated address. If
-	// it is nil, the Services of such classes are not written.
+	// ListensOnTargetPort reports whether a node's proxy listens on a port. It is needed for IngressClasses that have
+	// their own Service and IP. If it is nil, those Services are not written.
 	ListensOnTargetPort func(node string, port uint16) (listening, known bool)
 	HostPorts           *HostPortIndex  // nil disables the check for hostPort conflicts
 	Changed             <-chan struct{} // signals that a result of ProxyPorts or HostPorts has changed
 	Pods                *IngressPods    // nil if the proxies run in the nodes' network namespaces
 	ReportDelay         time.Duration   // how long a problem must last before it is reported; default 2 s
-	// ProxyPlan returns the routing plan of a proxy in this process, so that the writer can share its memory. It may be
-	// nil.
+	// ProxyPlan returns the routing plan of the proxy in this process. The writer reuses that plan's compiled Ingresses to
+	// save memory. It may be nil.
 	ProxyPlan func() *routes.Plan
 }
 
@@ -54,20 +54,20 @@ type IngressWriter struct {
 	cfg                 IngressConfig
 	plan                *routes.Plan
 	problems            *events.Recorder
-	hasIngressesSince   time.Time                           // zero while there is no Ingress to serve
-	ingressClassChecked bool                                // the IngressClass exists, or is not needed
-	assignedStatuses    map[model.IngressName]ingressStatus // for Ingresses that minato serves or used to serve
+	hasIngressesSince   time.Time                           // when the first Ingress appeared; zero while there is none
+	ingressClassChecked bool                                // ensureClass has succeeded
+	assignedStatuses    map[model.IngressName]ingressStatus // includes Ingresses that minato no longer serves
 	writtenInputs       statusInputs
 	pods                ingressPodsState // only with IngressConfig.Pods
 	loggedCertProblem   string           // last logged problem with the default certificate
 
 	services            serviceReconciler
-	noAddressSince      map[string]time.Time // by class with a dedicated address
+	noAddressSince      map[string]time.Time // when each class with its own Service lost its address
 	loggedClassProblems map[classProblem]bool
 }
 
-// statusInputs summarizes the inputs of the Ingress statuses and Events. While it is unchanged, nothing needs to be
-// written.
+// statusInputs summarizes the data from which the Ingress statuses and Events are computed. While it is unchanged,
+// nothing needs to be written.
 type statusInputs struct {
 	planVersion int
 	decisions   string
@@ -130,12 +130,12 @@ func (w *IngressWriter) Run(ctx context.Context) error {
 	})
 }
 
-// reconcile updates the proxy Services, the Ingress statuses and the Events to match a snapshot. due is true if an
-// earlier requeue delay has expired. It returns the delay until the next reconcile; 0 leaves an earlier delay in place.
+// reconcile updates the proxy Services, the Ingress statuses and the Events to match a snapshot. due and requeueAfter
+// are as in WatchSnapshots. A requeueAfter of 0 does not cancel a timer that is already running.
 func (w *IngressWriter) reconcile(
 	ctx context.Context, s *model.Snapshot, due bool,
 ) (requeueAfter time.Duration, err error) {
-	w.problems.SetPaused(true) // writing many statuses can take longer than ReportDelay
+	w.problems.SetPaused(true) // slow status writes must not make a brief problem look persistent
 	defer w.problems.SetPaused(false)
 
 	w.updatePlan(s)
@@ -160,26 +160,26 @@ func (w *IngressWriter) reconcile(
 	}
 
 	shared, wait := w.decideSharedStatus(s, nodes)
-	locations := map[string]statusDecision{"": shared}
+	decisions := map[string]statusDecision{"": shared}
 	for _, class := range w.plan.DedicatedClasses() {
-		loc, classWait := w.decideClassStatus(s, class)
-		locations[class] = loc
+		decision, classWait := w.decideClassStatus(s, class)
+		decisions[class] = decision
 		wait = shorterWait(wait, classWait)
 	}
 
-	state := statusInputs{planVersion: w.plan.IngressVersion(), decisions: fmt.Sprint(locations)}
-	if state == w.writtenInputs && wait == 0 && !due {
-		return 0, errors.Join(errs...) // only endpoints have changed
+	inputs := statusInputs{planVersion: w.plan.IngressVersion(), decisions: fmt.Sprint(decisions)}
+	if inputs == w.writtenInputs && wait == 0 && !due {
+		return 0, errors.Join(errs...) // the statuses are still up to date
 	}
 
-	// Remember the state only if all writes succeed and no address is awaited. Otherwise the next call writes again.
+	// Record the inputs as written only on success, and only if no Service is still waiting for its address.
 	w.writtenInputs = statusInputs{}
-	err = w.writeStatuses(ctx, s, locations)
+	err = w.writeStatuses(ctx, s, decisions)
 	if err == nil && wait == 0 {
-		w.writtenInputs = state
+		w.writtenInputs = inputs
 	}
 
-	w.recordProblems(s, locations)
+	w.recordProblems(s, decisions)
 	return wait, errors.Join(append(errs, err)...)
 }
 
@@ -193,35 +193,39 @@ func (w *IngressWriter) updatePlan(s *model.Snapshot) {
 	}
 }
 
-// decideSharedStatus returns the location of the Ingresses whose class has no dedicated address. wait is the time that the
-// load balancer has left to assign an address.
-func (w *IngressWriter) decideSharedStatus(s *model.Snapshot, nodes []proxyNode) (loc statusDecision, wait time.Duration) {
-	loc.status.addrs, wait = w.sharedProxyAddrs(s, nodes)
-	loc.keepStatus = wait > 0
+// decideSharedStatus returns the status for the Ingresses that share the main proxy Service. If that Service is still
+// waiting for an address, wait is how much longer it may take.
+func (w *IngressWriter) decideSharedStatus(
+	s *model.Snapshot, nodes []proxyNode,
+) (decision statusDecision, wait time.Duration) {
+	decision.status.addrs, wait = w.sharedProxyAddrs(s, nodes)
+	decision.keepStatus = wait > 0
 	switch {
-	case !loc.status.isEmpty() || loc.keepStatus:
-		// There is no problem to report.
+	case !decision.status.isEmpty() || decision.keepStatus:
+		// The Ingresses have an address, or may still get one.
 	case w.cfg.ProxyPorts == nil:
-		loc.noAddressReason = fmt.Sprintf(
+		decision.noAddressReason = fmt.Sprintf(
 			"it has no address, because Service %s has no ready endpoint; install the manifests of "+
 				"minato-agent, and see whether its pods are ready", ProxyService)
 	case len(nodes) > 0:
-		loc.noAddressReason = fmt.Sprintf(
+		decision.noAddressReason = fmt.Sprintf(
 			"it has no address: another program has port 80 or 443 of the node, and Service %s has no address of its own; "+
 				"give load balancers a range (minato up --lb-range), or stop that program and start minato again", ProxyService)
 	}
 
 	if svc := s.Service(ProxyService); svc != nil {
 		if text, stranded := w.cfg.explainOutsideNetwork(s.LoadBalancing, svc.LoadBalancerAddrs); stranded {
-			loc.noAddressReason = "its address " + text
+			decision.noAddressReason = "its address " + text
 		}
 	}
-	return loc, wait
+	return decision, wait
 }
 
-// writeStatuses updates the status of each Ingress from locations, which is keyed by dedicated class ("" for the shared
-// address). It remembers each status, so that it can clear it when minato stops serving the Ingress.
-func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, locations map[string]statusDecision) error {
+// writeStatuses updates the status of each Ingress. The key in decisions is the IngressClass if it has its own Service,
+// and "" for all other classes. The statuses are remembered, to be cleared when minato stops serving an Ingress.
+func (w *IngressWriter) writeStatuses(
+	ctx context.Context, s *model.Snapshot, decisions map[string]statusDecision,
+) error {
 	var errs []error
 	assigned := map[model.IngressName]ingressStatus{}
 	for ing := range s.Ingresses() {
@@ -232,18 +236,18 @@ func (w *IngressWriter) writeStatuses(ctx context.Context, s *model.Snapshot, lo
 		switch {
 		case !ing.Served && !wasAssigned:
 			continue
-		case !ing.Served: // its class has changed: clear the status, unless another controller has written it
+		case !ing.Served: // moved to another class: clear the status, unless the new controller has replaced it
 			assigned[ing.Name] = previous
 			if !current.equal(previous) {
 				continue
 			}
 		case !want.isEmpty(): // --publish-status-address takes precedence
 			assigned[ing.Name] = want
-		case locations[ing.DedicatedClass].keepStatus:
+		case decisions[ing.DedicatedClass].keepStatus:
 			assigned[ing.Name] = current
 			continue
 		default:
-			want = locations[ing.DedicatedClass].status
+			want = decisions[ing.DedicatedClass].status
 			assigned[ing.Name] = want
 		}
 
@@ -285,9 +289,11 @@ func (w *IngressWriter) ensureClass(ctx context.Context) error {
 // sharedProxyAddrs returns the load balancer addresses of the proxy Service. If there are none, it falls back to the
 // addresses of the nodes whose proxies use the default ports.
 //
-// The load balancer gets ReportDelay before that fallback, so that the status does not change twice. wait is the time
-// that is left.
-func (w *IngressWriter) sharedProxyAddrs(s *model.Snapshot, nodes []proxyNode) (addrs []netip.Addr, wait time.Duration) {
+// The fallback is delayed by ReportDelay, so that the status does not flip from node addresses to the load balancer's
+// address. wait is the rest of that delay.
+func (w *IngressWriter) sharedProxyAddrs(
+	s *model.Snapshot, nodes []proxyNode,
+) (addrs []netip.Addr, wait time.Duration) {
 	if w.plan.Empty() {
 		w.hasIngressesSince = time.Time{}
 		return nil, 0
@@ -334,16 +340,16 @@ func (w *IngressWriter) writeStatus(ctx context.Context, i *model.Ingress, statu
 	return nil
 }
 
-// recordProblems records an Event for each Ingress problem that lasts for ReportDelay. A location without an address is
-// a problem for every Ingress that uses it.
-func (w *IngressWriter) recordProblems(s *model.Snapshot, locations map[string]statusDecision) {
+// recordProblems records an Event for each Ingress problem that lasts for ReportDelay. If a proxy Service has no
+// address, every Ingress behind that Service gets an Event.
+func (w *IngressWriter) recordProblems(s *model.Snapshot, decisions map[string]statusDecision) {
 	problems := events.ProblemsByObject{}
 	for i := range s.Ingresses() {
 		o := model.ConfigObject{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Name: i.Name, UID: i.UID}
 		if findings := w.plan.Findings(i.Name); len(findings) > 0 {
 			problems[o] = events.FromFindings(findings)
 		}
-		reason := locations[i.DedicatedClass].noAddressReason
+		reason := decisions[i.DedicatedClass].noAddressReason
 		if reason != "" && i.Served && statusFromPublishFlag(i).isEmpty() {
 			problems.Add(o, events.NotAsWritten, reason)
 		}

@@ -10,29 +10,29 @@ import (
 	"minato/internal/model"
 )
 
-// statusDecision is the address that a group of Ingresses shares, in the form of their status.
+// statusDecision says which status to write to all Ingresses behind one proxy Service.
 type statusDecision struct {
 	status          ingressStatus
 	keepStatus      bool   // leave the current status of the Ingresses unchanged
 	noAddressReason string // why the Ingresses have no address, if that is a problem
 }
 
-// decideClassStatus returns the location of a class with a dedicated address. It never falls back to node addresses. wait is
-// the time that the class's Service has left to get an address.
-func (w *IngressWriter) decideClassStatus(s *model.Snapshot, class string) (loc statusDecision, wait time.Duration) {
+// decideClassStatus returns the status for the Ingresses of a class that has its own Service. It never falls back to
+// node addresses. If the Service has no address yet, wait is how much longer it may take.
+func (w *IngressWriter) decideClassStatus(s *model.Snapshot, class string) (decision statusDecision, wait time.Duration) {
 	name := model.ClassService(class)
 	svc := s.Service(name)
-	loc.noAddressReason = w.plan.UnreachableReason(class)
-	if loc.noAddressReason != "" {
-		loc.keepStatus = svc != nil // the Service may point at Ingress pods, which write the status themselves
+	decision.noAddressReason = w.plan.UnreachableReason(class)
+	if decision.noAddressReason != "" {
+		decision.keepStatus = svc != nil // the Service may point at Ingress pods, which write the status themselves
 	} else if svc.HasReadyBackend() {
-		loc.status = (&IngressPods{Service: name}).desiredStatus(s)
-		loc.status.addrs = w.withoutFormerNetworkAddrs(s, loc.status.addrs, svc)
+		decision.status = (&IngressPods{Service: name}).desiredStatus(s)
+		decision.status.addrs = w.withoutFormerNetworkAddrs(s, decision.status.addrs, svc)
 	}
 
-	if !loc.status.isEmpty() {
+	if !decision.status.isEmpty() {
 		delete(w.noAddressSince, class)
-		return loc, 0
+		return decision, 0
 	}
 
 	// The class has no address. Give its Service ReportDelay to get one before reporting that.
@@ -44,16 +44,18 @@ func (w *IngressWriter) decideClassStatus(s *model.Snapshot, class string) (loc 
 	if wait > 0 {
 		return statusDecision{keepStatus: true}, wait
 	}
-	if loc.noAddressReason == "" {
-		loc.noAddressReason = fmt.Sprintf("it has no address, because Service %s has none, or no ready endpoint; see "+
+	if decision.noAddressReason == "" {
+		decision.noAddressReason = fmt.Sprintf("it has no address, because Service %s has none, or no ready endpoint; see "+
 			"`kubectl -n %s describe service %s`", name, name.Namespace, name.Name)
 	}
-	return loc, 0
+	return decision, 0
 }
 
-// withoutFormerNetworkAddrs returns addrs without the stranded load balancer addresses of svc. An address is stranded if the
-// nodes have moved out of its network.
-func (w *IngressWriter) withoutFormerNetworkAddrs(s *model.Snapshot, addrs []netip.Addr, svc *model.Service) []netip.Addr {
+// withoutFormerNetworkAddrs returns addrs without those load balancer addresses of svc that are in a subnet that the
+// nodes have moved out of.
+func (w *IngressWriter) withoutFormerNetworkAddrs(
+	s *model.Snapshot, addrs []netip.Addr, svc *model.Service,
+) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, w.cfg.FormerNetworks, a)
 		return stranded && slices.Contains(svc.LoadBalancerAddrs, a)

@@ -36,7 +36,7 @@ func WatchHostPorts(pods cache.SharedIndexInformer, changed func()) (*HostPortIn
 		_, err = pods.AddEventHandler(cache.FilteringResourceEventHandler{
 			FilterFunc: func(o any) bool {
 				pod, ok := o.(*corev1.Pod)
-				return !ok || len(hostPorts(pod)) > 0 // not ok: the informer has missed a deletion
+				return !ok || len(hostPorts(pod)) > 0 // o is not a Pod if it is the tombstone of a missed deletion
 			},
 			Handler: cache.ResourceEventHandlerFuncs{
 				AddFunc:    func(any) { changed() },
@@ -70,7 +70,6 @@ func hostPorts(pod *corev1.Pod) (ports []corev1.ContainerPort) {
 	return ports
 }
 
-// hostPortConflict is a pod's hostPort that collides with a port of the Ingress proxy on its node.
 type hostPortConflict struct {
 	pod  model.ConfigObject
 	node string
@@ -83,7 +82,7 @@ func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConfl
 		return nil
 	}
 
-	pods, _ := h.pods.ByIndex(hostPortIndexName, node.Name) // the index exists
+	pods, _ := h.pods.ByIndex(hostPortIndexName, node.Name) // fails only for an unknown index
 	for _, o := range pods {
 		pod := o.(*corev1.Pod)
 		for _, p := range hostPorts(pod) {
@@ -106,8 +105,8 @@ func (h *HostPortIndex) findConflicts(node proxyNode) (conflicts []hostPortConfl
 }
 
 // excludeConflictingNodes removes the nodes on which a pod's hostPort collides with the proxy, and records one Event
-// per conflict. If every node has a conflict, it keeps them all and only marks them, because connections that are not
-// forwarded to another node still work.
+// per conflict. If that would leave no node, it keeps them all and sets hasPortConflict. Such a proxy still gets the
+// connections that enter the Service on its own node.
 func (w *IngressWriter) excludeConflictingNodes(nodes []proxyNode) []proxyNode {
 	if w.plan.Empty() {
 		return nodes

@@ -19,8 +19,7 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-// MigratedServiceComponent is the cluster-wide component name under which a MigratedServiceWriter reports to the status
-// board.
+// MigratedServiceComponent is the name under which a MigratedServiceWriter reports its health.
 const MigratedServiceComponent = "moved addresses"
 
 // MigratedServiceWriter points the Services of ingress-nginx at minato's Ingress pods after `minato migrate cluster`.
@@ -52,7 +51,7 @@ func (w MigratedServiceWriter) Run(ctx context.Context) error {
 
 		var errs []error
 		for name := range migrated {
-			// Accept only Services in ingress-nginx's namespace, because any user can create such a slice in their own.
+			// Only ingress-nginx's namespace is trusted, because any user can create an EndpointSlice with this label.
 			inNamespace := func(c *model.ProxyConfig) bool { return c.PublishService().Namespace == name.Namespace }
 			if slices.ContainsFunc(s.TakenOverConfigs, inNamespace) {
 				errs = append(errs, w.syncEndpoints(ctx, s.Service(name), s.Service(w.ProxyService)))
@@ -92,8 +91,8 @@ func (w MigratedServiceWriter) syncEndpoints(ctx context.Context, migrated, prox
 			continue
 		}
 
-		// A rollback reclaims a slice by changing its label. The "test" operation keeps a late write from undoing that. In a
-		// JSON patch path, "~1" stands for a slash.
+		// A rollback changes the slice's managed-by label. The "test" operation then makes this patch fail, so that it cannot
+		// undo the rollback. In a JSON patch path, "~1" stands for a slash.
 		label := "/metadata/labels/" + strings.ReplaceAll(discoveryv1.LabelManagedBy, "/", "~1")
 		endpoints, _ := json.Marshal(want) // API objects always marshal
 		patch := fmt.Appendf(nil, `[{"op":"test","path":%q,"value":%q},{"op":"add","path":"/endpoints","value":%s}]`,

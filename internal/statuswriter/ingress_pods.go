@@ -78,7 +78,7 @@ func readyNodeAddrs(s *model.Snapshot, svc *model.Service) (addrs []netip.Addr) 
 	return addrs
 }
 
-// Bounds of the backoff between repairs of a status that another controller keeps overwriting.
+// If another controller keeps overwriting an Ingress status, minato rewrites it with a backoff within these bounds.
 const (
 	minRepairDelay = 5 * time.Second
 	maxRepairDelay = 2 * time.Minute
@@ -87,7 +87,7 @@ const (
 // ingressPodsState is the state that an IngressWriter keeps between reconciles if the proxies are IngressPods.
 type ingressPodsState struct {
 	statusByIngress      map[model.IngressName]*assignedStatus // Ingresses that the pods serve
-	agentsServeIngresses bool                                  // agents still serve Ingresses
+	agentsServeIngresses bool                                  // the agents have not yet handed Ingresses over to the pods
 	ingressNginx         ingressNginxTracker
 	noAddressSince       time.Time // zero while the pods have an address
 }
@@ -96,14 +96,15 @@ type ingressPodsState struct {
 type assignedStatus struct {
 	uid    string
 	status ingressStatus
-	// ingressAtLastWrite is the Ingress as the snapshot had it just before the last write.
+	// ingressAtLastWrite is the snapshot's Ingress at the time of the last write. While snapshots still have this pointer,
+	// they do not show the write yet.
 	ingressAtLastWrite *model.Ingress
 	writtenAt          time.Time     // zero before the first write
 	repairDelay        time.Duration // backoff before the same status is written again
 }
 
-// reconcileForPods writes the status of Ingresses when the proxies are IngressPods. It leaves a status alone while
-// agents or ingress-nginx still write it. See reconcile for due and the results.
+// reconcileForPods is the variant of reconcile for proxies that run as pods. It leaves the status of an Ingress alone
+// while the agents or ingress-nginx still write it.
 func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 	due bool) (requeueAfter time.Duration, err error) {
 	proxySvc := w.cfg.Pods.Service
@@ -120,10 +121,11 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 		w.pods.noAddressSince = time.Now()
 	}
 
-	// Keep the old status for a moment after the address is lost, so that a rollout with host ports does not clear it.
+	// After the pods lose their address, keep the old status for ReportDelay. With host ports, a rollout causes such a
+	// gap.
 	wait := max(w.cfg.ReportDelay-time.Since(w.pods.noAddressSince), 0)
 
-	// Classes whose clients still use the address of ingress-nginx inherit their status from it.
+	// After a migration from ingress-nginx, clients may still use its address. Such classes keep that address.
 	inherited, recheckAfter := w.pods.ingressNginx.statusesByClass(s, proxySvc)
 	noAddressReason := ""
 	if podsStatus.isEmpty() && wait == 0 && len(inherited) == 0 {
@@ -132,12 +134,12 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 			proxySvc, proxySvc.Namespace, proxySvc.Name)
 	}
 
-	state := statusInputs{
+	inputs := statusInputs{
 		planVersion: w.plan.IngressVersion(),
 		decisions:   fmt.Sprint(podsStatus, inherited, recheckAfter > 0, agentsServe, noAddressReason),
 	}
-	if state == w.writtenInputs && !due {
-		return 0, nil // only endpoints have changed
+	if inputs == w.writtenInputs && !due {
+		return 0, nil // the statuses are still up to date
 	}
 
 	w.writtenInputs = statusInputs{}
@@ -181,7 +183,7 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 
 	w.pods.statusByIngress = owned
 	if err = errors.Join(errs...); err == nil {
-		w.writtenInputs = state
+		w.writtenInputs = inputs
 	}
 
 	if !agentsServe { // otherwise the agents report the problems
@@ -191,8 +193,10 @@ func (w *IngressWriter) reconcileForPods(ctx context.Context, s *model.Snapshot,
 }
 
 // writtenByAgents reports whether the agents write the status of an Ingress. Call it only while the agents serve
-// Ingresses. They serve all of minato's own classes. For a class taken over from ingress-nginx, it checks whether the
-// status has the agents' addresses.
+// Ingresses.
+//
+// The agents write the status for all of minato's own classes. For a class taken over from ingress-nginx, they are
+// assumed to do so if the status has their addresses.
 func writtenByAgents(s *model.Snapshot, i *model.Ingress) bool {
 	svc := s.Service(ProxyService)
 	if !i.TakenOver {
@@ -235,5 +239,5 @@ func (w *IngressWriter) enforceStatus(ctx context.Context, ing *model.Ingress, o
 
 	owned.ingressAtLastWrite = ing
 	owned.writtenAt = time.Now()
-	return minRepairDelay, nil // check again: a write that is undone at once may never show in a snapshot
+	return minRepairDelay, nil // check again: another controller may undo the write before a snapshot shows it
 }

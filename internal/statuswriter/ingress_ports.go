@@ -24,7 +24,6 @@ type servicePort struct {
 	port, target uint16
 }
 
-// httpPorts returns the HTTP and HTTPS ports of a proxy Service, with the given target ports.
 func httpPorts(targets routes.Ports) (ports []servicePort) {
 	for i, target := range []uint16{targets.HTTP, targets.HTTPS} {
 		p := httpServicePorts[i]
@@ -37,7 +36,7 @@ func httpPorts(targets routes.Ports) (ports []servicePort) {
 // found by its name and removed.
 var http3Port = servicePort{name: "minato-http3", protocol: model.UDP, port: 443, target: 443}
 
-// streamPorts returns the Service ports for the tcp-services and udp-services of a class. c may be nil.
+// streamPorts returns the Service ports for ingress-nginx's tcp-services and udp-services ConfigMaps. c may be nil.
 func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (ports []servicePort) {
 	if c == nil {
 		return nil
@@ -57,10 +56,10 @@ func streamPorts(s *model.Snapshot, c *model.ProxyConfig) (ports []servicePort) 
 	return ports
 }
 
-// mergePorts merges the desired ports into the ports that a Service has. It keeps ports that users have added. For the
-// shared address it also leaves ports 80 and 443 unchanged, because their target ports have no effect.
+// mergePorts merges the desired ports into the ports that a Service has, and keeps ports that users have added. On the
+// main proxy Service it leaves ports 80 and 443 unchanged, because its EndpointSlices decide their target ports.
 func (d desiredService) mergePorts(have []corev1.ServicePort) []corev1.ServicePort {
-	// Remove the stream and HTTP/3 ports that minato has added and no longer wants.
+	// Remove the TCP, UDP and HTTP/3 ports that minato added earlier and no longer needs.
 	isObsolete := func(p corev1.ServicePort) bool {
 		target := p.TargetPort.IntValue()
 		isStream := model.FirstStreamTargetPort <= target && target <= model.LastStreamTargetPort
@@ -73,7 +72,7 @@ func (d desiredService) mergePorts(have []corev1.ServicePort) []corev1.ServicePo
 	ports := slices.DeleteFunc(slices.Clone(have), isObsolete)
 
 	for i, want := range d.ports {
-		// The first two ports are HTTP and HTTPS. For the shared address (no class), set them only on a new Service.
+		// On the main proxy Service, which has no class, set the HTTP and HTTPS ports only at creation.
 		if d.class == "" && i < len(httpServicePorts) && len(have) > 0 {
 			continue
 		}

@@ -7,8 +7,8 @@ import (
 	"minato/internal/model"
 )
 
-// ingressNginxRestartTimeout is how long ingress-nginx may be without pods before its Ingresses get the address of
-// minato's Service.
+// ingressNginxRestartTimeout is how long ingress-nginx may have no pods before minato considers it gone, and writes its
+// own address into the status of the Ingresses.
 const ingressNginxRestartTimeout = 2 * time.Minute
 
 // ingressNginxTracker tracks the ingress-nginx installations whose classes minato has taken over.
@@ -18,8 +18,8 @@ type ingressNginxTracker struct {
 	noBackendsSince map[string]time.Time
 }
 
-// inheritedStatuses holds the Ingress status, by class, for the classes whose clients still use the address of
-// ingress-nginx. An empty status means that ingress-nginx writes the status, so minato must not.
+// inheritedStatuses holds, by IngressClass, the address of ingress-nginx that the class's Ingresses must keep because
+// clients still use it. An empty status means that ingress-nginx still writes the status, so minato must not.
 type inheritedStatuses map[string]ingressStatus
 
 // forIngress returns the status that an Ingress inherits from ingress-nginx, and whether it inherits one.
@@ -31,7 +31,7 @@ func (is inheritedStatuses) forIngress(i *model.Ingress) (status ingressStatus, 
 }
 
 // statusesByClass derives the inherited statuses from the Services of ingress-nginx. proxySvc is minato's own Service.
-// requeueAfter is the time until a restart timeout expires and changes the result.
+// If ingress-nginx has just lost its pods, requeueAfter is the rest of ingressNginxRestartTimeout.
 func (p *ingressNginxTracker) statusesByClass(
 	s *model.Snapshot, proxySvc model.ServiceName,
 ) (byClass inheritedStatuses, requeueAfter time.Duration) {
@@ -42,13 +42,13 @@ func (p *ingressNginxTracker) statusesByClass(
 
 	for _, c := range s.TakenOverConfigs {
 		publishSvc := s.Service(c.PublishService())
-		// With hostNetwork, the webhook's Service may be the only one that ingress-nginx has.
+		// Also look for pods behind the admission webhook's Service. With hostNetwork, ingress-nginx may have no other.
 		webhook := s.Service(model.ServiceName{Namespace: c.ConfigMap.Namespace, Name: c.ConfigMap.Name + "-admission"})
 		lostAt, hadBackends := p.noBackendsSince[c.Class]
 
 		switch {
 		case c.PublishService() == proxySvc:
-			// The class already publishes minato's own address.
+			// --publish-service already names minato's Service, so there is nothing to inherit.
 		case selectsPods(publishSvc) || selectsPods(webhook):
 			// ingress-nginx still has pods, which write the status.
 			p.noBackendsSince[c.Class] = time.Time{}

@@ -33,13 +33,13 @@ const managedByLabel = "app.kubernetes.io/managed-by"
 // desiredService is the desired state of a Service that exposes the Ingress proxies.
 type desiredService struct {
 	name  model.ServiceName
-	class string        // empty for the shared address
+	class string        // the IngressClass served; empty for the main proxy Service
 	ports []servicePort // HTTP and HTTPS first, then HTTP/3 and stream ports
 	nodes []proxyNode
 }
 
-// mayModify reports whether minato may change an existing Service of this name. That is true if minato created it, or
-// if a user created the Service of a class without a selector.
+// mayModify reports whether minato may change svc. It may change the Services that it has created. For an IngressClass
+// with its own Service, it may also change a selectorless Service that the user has created.
 func (d desiredService) mayModify(svc *corev1.Service) bool {
 	return isManagedService(svc) || (d.class != "" && len(svc.Spec.Selector) == 0)
 }
@@ -68,8 +68,8 @@ func (d desiredService) newService() *corev1.Service {
 	}
 }
 
-// fillSlice adds the ports and endpoints to an empty EndpointSlice. One set of ports fits all nodes, because only the
-// single node of --host can have non-default ports.
+// fillSlice adds the ports and endpoints to an empty EndpointSlice. All nodes can share one list of ports: a proxy uses
+// non-default ports only with --host, where there is a single node.
 func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
 	ports := slices.Clone(d.ports)
 	for _, n := range d.nodes {
@@ -96,8 +96,8 @@ func (d desiredService) fillSlice(slice *discoveryv1.EndpointSlice) {
 	}
 }
 
-// sliceNames returns the names of the IPv4 and IPv6 EndpointSlices of a proxy Service. The names for a class contain a
-// dot, so they cannot collide with the names for another class.
+// sliceNames returns the names of the IPv4 and IPv6 EndpointSlices of a proxy Service. For the Service of a class, the
+// suffix follows a dot, which Service names cannot contain. So the names of two classes never collide.
 func sliceNames(n model.ServiceName) []string {
 	if n == ProxyService {
 		return []string{n.Name, n.Name + "-ipv6"}
@@ -109,11 +109,11 @@ func sliceNames(n model.ServiceName) []string {
 type serviceReconciler struct {
 	writer              proxyservice.Writer
 	listensOnTargetPort func(node string, port uint16) (listening, known bool)
-	targetPortsByClass  map[string]routes.Ports // last chosen target ports; the snapshot may not show the Service yet
+	targetPortsByClass  map[string]routes.Ports // remembered because the snapshot may not show a new Service yet
 }
 
-// reconcileSharedService creates or updates the Service for the shared address. If there are no Ingresses, it deletes the
-// Service, unless the user has customized it.
+// reconcileSharedService creates or updates the main proxy Service, which all classes without their own Service share.
+// If there are no Ingresses, it deletes the Service, unless the user has customized it.
 func (r *serviceReconciler) reconcileSharedService(ctx context.Context, s *model.Snapshot, plan *routes.Plan,
 	nodes []proxyNode) error {
 	existing := s.Service(ProxyService)
@@ -143,27 +143,27 @@ func isCustomized(svc *model.Service) bool {
 	return len(svc.SourceRanges)+len(svc.LoadBalancer.Addrs) > 0 || svc.LoadBalancer.Pool != "" || svc.DSR
 }
 
-// reconcileClassServices manages the Services of the classes that have a dedicated address. These Services exist even without
-// an Ingress, so that users can choose their addresses in advance.
+// reconcileClassServices manages the Services of the IngressClasses that have their own IP. These Services exist even
+// without an Ingress, so that users can choose their addresses in advance.
 func (r *serviceReconciler) reconcileClassServices(ctx context.Context, s *model.Snapshot, plan *routes.Plan) error {
 	var errs []error
 	for _, class := range plan.DedicatedClasses() {
 		desired := desiredService{name: model.ClassService(class), class: class}
 		existing := s.Service(desired.name)
 		if existing != nil && (existing.Selector != "" || existing.Type == model.TypeExternalName) {
-			continue // the Service points at something else
+			continue // the user has pointed the Service at other backends
 		}
 
 		targets := r.chooseTargetPorts(s, plan, class)
 		if targets == (routes.Ports{}) {
-			continue // Plan.UnreachableReason reports this
+			continue // no ports are free, which Plan.UnreachableReason reports
 		}
 
 		desired.ports = append(httpPorts(targets), streamPorts(s, s.TakenOverConfig(class))...)
 		desired.nodes = listeningNodes(s, existing, func(node string) (routes.Ports, bool) {
 			httpListening, known := r.listensOnTargetPort(node, targets.HTTP)
 			httpsListening, _ := r.listensOnTargetPort(node, targets.HTTPS)
-			// A node becomes an endpoint only when its proxy listens on both ports, and the plan uses them too.
+			// A node becomes an endpoint only if its proxy listens on both ports, and the plan assigns them to this class.
 			if !httpListening || !httpsListening || targets != plan.TargetPorts(class) {
 				return routes.Ports{}, known
 			}
@@ -190,7 +190,7 @@ func (r *serviceReconciler) chooseTargetPorts(s *model.Snapshot, plan *routes.Pl
 		return targets
 	}
 
-	// Collect the ports of the other classes. Port 0 counts as used, so that a class without ports gets new ones.
+	// Collect the ports of the other classes. Port 0 is marked as used, so that the loop below replaces unset ports.
 	used := map[uint16]bool{0: true}
 	for svc := range s.ClassServices() {
 		for _, p := range svc.Ports {
@@ -229,7 +229,7 @@ func (r *serviceReconciler) writeService(ctx context.Context, desired desiredSer
 	for i, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		slice := r.writer.NewSlice(desired.name, sliceNames(desired.name)[i], family)
 		desired.fillSlice(slice)
-		// Do not create an empty slice, but do empty an existing one.
+		// Skip a slice without endpoints, unless it already exists and has to be emptied.
 		if len(slice.Endpoints) > 0 || existingSlices[slice.Name] != nil {
 			want = append(want, slice)
 			upToDate = upToDate && proxyservice.IsSliceUpToDate(existingSlices[slice.Name], slice)

@@ -17,7 +17,6 @@ const (
 	// slowWriteTimeout is how long a reconcile waits for a write before it moves on. An admission webhook can delay a
 	// write for 30 s.
 	slowWriteTimeout = 250 * time.Millisecond
-	// maxPendingWrites limits the slow writes that are in flight at once.
 	maxPendingWrites = 32
 )
 
@@ -29,7 +28,7 @@ type pendingWrites struct {
 	running       sync.WaitGroup
 }
 
-// pendingWrite is the status write for one decision. applied and err are valid once finished is closed.
+// pendingWrite is a write of one Service's addresses. Read applied and err only after finished is closed.
 type pendingWrite struct {
 	ipam.Decision
 	finished chan struct{}
@@ -93,7 +92,6 @@ func (p *pendingWrites) releasedAddrs() map[netip.Addr]bool {
 	return released
 }
 
-// addReleasedAddrs adds the addresses that a decision takes away from its Service to released.
 func addReleasedAddrs(released map[netip.Addr]bool, d *ipam.Decision) {
 	for _, a := range d.PreviousAddrs {
 		if !slices.Contains(d.Addrs, a) {

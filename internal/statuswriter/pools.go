@@ -62,7 +62,6 @@ func (w *AddressWriter) writePool(ctx context.Context, pool model.ConfigObject, 
 	return nil
 }
 
-// poolStatuses counts the assigned and the free addresses of each IPAddressPool.
 func poolStatuses(l *model.LoadBalancing, p *ipam.Plan) map[model.ConfigObject]poolStatus {
 	statuses := map[model.ConfigObject]poolStatus{}
 	for _, pool := range l.Pools {

@@ -7,9 +7,9 @@ import (
 	"minato/internal/loadbalancer/ipam"
 )
 
-// withholdReleasedAddrs removes from decisions any new address that is still in the status of its previous Service. The
-// new Service gets it in a later reconcile, after the release was written. That way a failed write cannot leave two
-// Services with the same address.
+// withholdReleasedAddrs keeps an address from moving directly from one Service to another. It removes the address from
+// the new Service's decision until the old Service's status no longer has it. Otherwise a failed write could leave both
+// Services with the address.
 //
 // released holds the addresses that earlier reconciles are still removing. The function adds to it.
 func withholdReleasedAddrs(decisions []ipam.Decision, released map[netip.Addr]bool) {

@@ -27,8 +27,8 @@ type EventRecorder struct {
 	problems                *events.Recorder
 }
 
-// Event reasons for problems found in snapshots. They double as observer names in the events.Recorder, where they
-// cannot collide with a node name.
+// Event reasons for problems found in snapshots. They are also used as observer names in the events.Recorder. Warn uses
+// node names for that, which are lower case and so cannot collide with these.
 const (
 	reasonAddressTaken = "AddressTaken"
 	reasonQuarantined  = "SetAside"
@@ -97,8 +97,8 @@ func (r *EventRecorder) recordProblems(s *model.Snapshot) {
 	r.lastSnapshot = s
 }
 
-// recordQuarantined records an Event for each quarantined object. Every process does this, because an object may cause
-// a panic on one node only.
+// recordQuarantined records an Event for each object that is ignored because it caused a panic. Every process does
+// this, not only the leader, because the panic may occur on one node only.
 func (r *EventRecorder) recordQuarantined(objects []model.QuarantinedObject) {
 	problems := events.ProblemsByObject{}
 	for _, a := range objects {

@@ -26,14 +26,15 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// AddressComponent is the cluster-wide component name under which an AddressWriter reports to the status board.
+// AddressComponent is the name under which an AddressWriter reports its health.
 const AddressComponent = "addresses"
 
 // AddressConfig configures an AddressWriter. Only API is required.
 type AddressConfig struct {
 	API
-	// ProbeAddrs probes the network before addresses are assigned, and returns the ones that another host uses. These
-	// appear in LoadBalancing.TakenAddrs of a later snapshot. It is nil if there are no other hosts.
+	// ProbeAddrs returns those of the given addresses that another host on the network already uses. It is called before
+	// addresses are assigned, and its results appear in LoadBalancing.TakenAddrs of a later snapshot. It is nil if the
+	// network has no other hosts.
 	ProbeAddrs func(context.Context, []netip.Addr) ([]netip.Addr, error)
 
 	MinRetryDelay, MaxRetryDelay time.Duration // per-Service backoff; by default it doubles from 200 ms to 1 min
@@ -52,10 +53,10 @@ type AddressWriter struct {
 	cfg                       AddressConfig
 	limiter                   flowcontrol.RateLimiter
 	lastSnapshot              *model.Snapshot // last snapshot passed to detectChanges
-	otherLoadBalancerSnapshot *model.Snapshot // last snapshot passed to reportOtherLoadBalancer; nil while minato assigns addresses
+	otherLoadBalancerSnapshot *model.Snapshot // last one passed to reportOtherLoadBalancer, or nil
 	problems                  *events.Recorder
 	allocator                 ipam.IncrementalAllocator
-	// unfinishedServices holds the Services whose last decision was not applied, or caused a warning.
+	// unfinishedServices holds the Services whose addresses are not written yet, or that have a warning.
 	unfinishedServices ipam.ServiceSet
 	// recentWrites holds the writes of this process that no snapshot shows yet.
 	recentWrites map[model.ServiceName]recentWrite
@@ -117,7 +118,7 @@ func (w *AddressWriter) Run(ctx context.Context) error {
 			return w.reconcile(ctx, s)
 		}
 
-		if w.inSync { // the decisions also hold for this revision
+		if w.inSync { // nothing relevant has changed, so this snapshot counts as applied
 			w.cfg.Board.Report("", AddressComponent, s.Revision, nil)
 		}
 		return 0
@@ -147,7 +148,8 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	w.pruneServiceState(s)
 	plan := w.allocator.Next(s, w.recentAssignments(), w.sharingEdited, w.unfinishedServices)
 	if plan == nil {
-		// Load balancing is off, or another load balancer assigns the addresses. Only the latter counts as in sync.
+		// Load balancing is off, or another load balancer assigns the addresses. In the second case, later snapshots are
+		// reported as applied although nothing is written.
 		w.inSync = s.LoadBalancing != nil
 		w.reportFindings(nil, nil)
 		w.reportOtherLoadBalancer(s)
@@ -157,15 +159,15 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	w.otherLoadBalancerSnapshot = nil
 	withholdReleasedAddrs(plan.Decisions, w.pending.releasedAddrs())
 
-	// Select the decisions to apply now, skipping Services that are backing off or have a write in flight. Every Service
-	// counts as unfinished until its decision has been applied without a problem.
+	// Skip the Services that are backing off or have a write in flight. Mark all Services as unfinished for now; each is
+	// unmarked below once its addresses are written without a problem.
 	now := time.Now()
 	var toApply []*ipam.Decision
 	w.unfinishedServices = ipam.ServiceSet{}
 	for i := range plan.Decisions {
 		d := &plan.Decisions[i]
 		w.unfinishedServices[d.Service] = true
-		if !d.Changed() && w.pending.byService[d.Service] == nil { // a pending write can still fail
+		if !d.Changed() && w.pending.byService[d.Service] == nil { // the status is final only without a pending write
 			delete(w.sharingEdited, d.Service)
 		}
 		if b, failed := w.backoff[d.Service]; failed && b.retryAt.After(now) {
@@ -186,7 +188,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 		return probeRetryDelay
 	case err != nil, inUse:
 		w.inSync = false
-		return 0 // the next snapshot lists the addresses that are in use
+		return 0 // the next snapshot marks those addresses as taken, and triggers a new allocation
 	}
 
 	problems := w.cfg.addressProblems(s.LoadBalancing, plan.Decisions)
@@ -203,7 +205,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	}
 
 	if len(w.recentWrites) > 0 {
-		// Check again after the timeout: a write that no snapshot shows by then was undone.
+		// If no snapshot shows a write within ObserveTimeout, somebody has reverted it. Reconcile again then.
 		requeueAfter = shorterWait(requeueAfter, w.cfg.ObserveTimeout)
 	}
 
@@ -215,7 +217,7 @@ func (w *AddressWriter) reconcile(ctx context.Context, s *model.Snapshot) (reque
 	err = w.collectErrors(s, plan)
 	w.inSync = err == nil && len(w.pending.byService) == 0
 	w.cfg.Board.SetNote("", AddressComponent, describeUnmetRequests(plan))
-	// While writes are in flight and nothing has failed, the revision is not reported as applied yet.
+	// Report a failure at once, but report success only when no write is in flight.
 	if w.inSync || err != nil {
 		w.cfg.Board.Report("", AddressComponent, s.Revision, err)
 	}
@@ -293,8 +295,8 @@ func (w *AddressWriter) recordWriteResult(write *pendingWrite) {
 		"error", write.err)
 }
 
-// pruneServiceState drops the state of Services that are gone or no longer served, and the recent writes that the snapshot
-// shows or that have timed out.
+// pruneServiceState forgets the Services that are gone or no longer served. It also drops each entry of recentWrites
+// once the snapshot shows it or ObserveTimeout has passed.
 func (w *AddressWriter) pruneServiceState(s *model.Snapshot) {
 	for n, last := range w.recentWrites {
 		svc := s.Service(n)

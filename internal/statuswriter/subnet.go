@@ -11,12 +11,12 @@ import (
 	"minato/internal/statuswriter/events"
 )
 
-// reasonOutsideNetwork is the Event reason for an address outside the nodes' subnet, which no host on the LAN will try
-// to resolve.
+// reasonOutsideNetwork is the Event reason for an address outside the nodes' subnet. Hosts on the LAN send no ARP or
+// NDP requests for such an address, so they cannot reach it directly.
 const reasonOutsideNetwork = "AddressOutsideNetwork"
 
 // explainOutsideNetwork returns a message about the addresses that are outside the nodes' subnet, or "" if there are
-// none. stranded reports whether one of them is in a network that the nodes have left. See ipam.ExplainOutsideSubnet.
+// none. stranded is true if one of them was reachable until the nodes moved to another network.
 func (a API) explainOutsideNetwork(l *model.LoadBalancing, addrs []netip.Addr) (text string, stranded bool) {
 	var parts []string
 	for _, addr := range addrs {

@@ -14,8 +14,8 @@ import (
 // reasonNoTraffic is the Event reason for a Service whose address is announced by a node that runs none of its pods.
 const reasonNoTraffic = "NoTraffic"
 
-// UnreachableRecorder records an Event for each Service that receives no traffic at an announced address; see
-// announce.Announcement.UnreachableFinding.
+// UnreachableRecorder records an Event for each Service with externalTrafficPolicy Local that receives no traffic,
+// because its address is announced by a node that runs none of its pods.
 type UnreachableRecorder struct {
 	api         API
 	reportDelay time.Duration
@@ -23,7 +23,7 @@ type UnreachableRecorder struct {
 
 	lastSnapshot    *model.Snapshot
 	watchedServices map[model.ServiceName]bool
-	plan            *announce.Plan // empty while no Service is at risk, to save memory
+	plan            *announce.Plan // empty while watchedServices is empty, to save memory
 }
 
 // NewUnreachableRecorder returns an UnreachableRecorder that reports a problem once it has lasted for reportDelay (2 s
@@ -48,8 +48,8 @@ func (r *UnreachableRecorder) Run(ctx context.Context) error {
 	})
 }
 
-// recordProblems updates the Events of the at-risk Services: those whose address may be announced by a node without
-// their pods. It rechecks a Service only if the Service or its announcement has changed.
+// recordProblems updates the Events of the Services for which mayBeAnnouncedWithoutPods is true. It rechecks a Service
+// only if the Service or its announcement has changed.
 func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 	toCheck := map[model.ServiceName]bool{}
 	for _, c := range model.Diff(r.lastSnapshot, s).Services {
@@ -82,17 +82,17 @@ func (r *UnreachableRecorder) recordProblems(s *model.Snapshot) {
 		}
 	}
 
-	// Update the state last, so that the next call repeats the work after a panic.
+	// Update the state last: if the code above panics, the next call must see the same changes again.
 	r.lastSnapshot = s
 	r.plan = plan
 }
 
-// mayBeAnnouncedWithoutPods reports whether a Service's address may be announced by a node that runs none of its pods. s may be nil.
+// mayBeAnnouncedWithoutPods reports whether a Service's address may be announced by a node that runs none of its pods.
+// s may be nil.
 func mayBeAnnouncedWithoutPods(s *model.Service) bool {
 	return s != nil && s.ExternalTrafficPolicy == model.Local && (s.LoadBalancer.SharingKey != "" || s.DSR)
 }
 
-// unreachableWarnings returns a warning for each announced address at which svc receives no traffic.
 func unreachableWarnings(plan *announce.Plan, svc *model.Service) (warnings []events.Warning) {
 	for _, addr := range svc.LoadBalancerAddrs {
 		a := plan.Lookup(addr)

@@ -22,8 +22,8 @@ func (a API) RunWriters(ctx context.Context, writers ...func(context.Context) er
 	running.Wait()
 }
 
-// RunForWorkload is like Run, for the leader of the DNS or Ingress pods. It records only quarantined objects, and skips
-// the kinds that the agents also read and report.
+// RunForWorkload is like Run, for the leader of the DNS or Ingress pods. It records Events only for objects that were
+// quarantined after a panic. It skips Services and the other kinds that the agents already report.
 func (r *EventRecorder) RunForWorkload(ctx context.Context) error {
 	defer r.problems.Start(ctx)()
 

@@ -37,7 +37,7 @@ func (w *AddressWriter) writeDecision(ctx context.Context, s *model.Snapshot, d 
 	newest := &source.ConvertService(svc).Service
 	switch {
 	case slices.Equal(newest.LoadBalancerAddrs, d.Addrs):
-		return true, nil // the snapshot is older than our last write
+		return true, nil // already written, but the snapshot does not show it yet
 	case !newest.Created.Equal(s.Service(d.Service).Created), !slices.Equal(newest.LoadBalancerAddrs, d.PreviousAddrs):
 		return false, nil // the Service was recreated, or its addresses have changed
 	case s.LoadBalancing.HasForeignStatus(newest):
@@ -60,7 +60,7 @@ func (w *AddressWriter) writeDecision(ctx context.Context, s *model.Snapshot, d 
 // version.
 func (w *AddressWriter) setStatus(ctx context.Context, svc *corev1.Service, addrs []netip.Addr) (err error) {
 	services := w.cfg.Client.CoreV1().Services(svc.Namespace)
-	if len(addrs) == 0 { // server-side apply would leave the addresses that MetalLB has written
+	if len(addrs) == 0 { // use a merge patch: server-side apply cannot remove addresses written by MetalLB
 		patch := fmt.Appendf(nil, `{"metadata":{"uid":%q,"resourceVersion":%q},"status":{"loadBalancer":{"ingress":null}}}`,
 			svc.UID, svc.ResourceVersion)
 		_, err = services.Patch(ctx, svc.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: FieldManager},

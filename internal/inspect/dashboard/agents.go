@@ -64,8 +64,8 @@ func (c *cluster) writeFlows(ctx context.Context, q controlsocket.Query, w io.Wr
 	return err
 }
 
-// podComponents returns the components and problems that a pod reports. It returns nothing for a Ready pod that was not
-// queried, so the page claims nothing about that pod.
+// podComponents returns the components and problems that a pod reports. The result is empty for a Ready pod that was
+// not asked for its status.
 func podComponents(p installed.PodStatus) (components []Component) {
 	if r := p.Report; r != nil {
 		for _, c := range r.Components {

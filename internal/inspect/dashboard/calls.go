@@ -9,7 +9,8 @@ import (
 	"minato/internal/model"
 )
 
-// mergeCallerWorkloads returns a copy of known, a map from pod name to workload, with the calling pod of each call added.
+// mergeCallerWorkloads returns a copy of known, which maps pod names to workloads. The copy also includes the pods that
+// make the calls.
 func mergeCallerWorkloads(known map[string]model.ObjectRef, calls []*check.Call) map[string]model.ObjectRef {
 	workloads := map[string]model.ObjectRef{}
 	maps.Copy(workloads, known)
@@ -19,8 +20,8 @@ func mergeCallerWorkloads(known map[string]model.ObjectRef, calls []*check.Call)
 	return workloads
 }
 
-// addCall adds an Edge for a call to a Service that was found in a workload's configuration. The setting may be unused,
-// so a mistake in it only makes the Edge doubtful.
+// addCall adds an Edge for a call, which is an address of a Service found in a workload's configuration. The workload
+// may never use that address, so a wrong address makes the Edge Doubtful rather than Fails.
 func (g *graph) addCall(c *check.Call) {
 	finding, hasFinding := g.findings.findingsByCall[c]
 	name := explain.ParseObjectName(c.Service)
@@ -32,7 +33,7 @@ func (g *graph) addCall(c *check.Call) {
 
 	s := g.snapshot.Service(name)
 	label := c.To
-	// Skip a call if there is no Service to draw, or if it fails without a finding or a lack of endpoints to explain it.
+	// Skip the call if there is no Service to draw, or if it fails for a reason that the page cannot show.
 	unknownTarget := s == nil && (!hasFinding || name.Name == "")
 	failsWithoutFinding := c.Verdict != explain.Delivered && !hasFinding && c.Code != model.NoEndpoints
 	if unknownTarget || failsWithoutFinding {

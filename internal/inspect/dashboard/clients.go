@@ -16,10 +16,10 @@ const (
 	kindUnknown = "other pods" // pods that are gone, or that the account may not read
 )
 
-// client is one end of a connection.
+// client is the workload at one end of a connection.
 type client struct {
 	workload    model.ObjectRef
-	explainFrom string // in the format of explain.Query.From
+	explainFrom string // the --from argument of explain, such as "pod/shop/web-1"
 }
 
 // clientIndex maps addresses and pods to their workloads. It is built anew for each listing of connections.
@@ -27,9 +27,9 @@ type clientIndex struct {
 	snapshot         *model.Snapshot
 	clientsByAddr    map[netip.Addr]client
 	workloads        map[string]model.ObjectRef // by "namespace/name" of the pod
-	sourceByWorkload map[model.ObjectRef]string // the origin of one running pod
-	// The kernel tracks connections for longer than their pods live. So used records the pods that were looked up, and
-	// becomes the next index's previous.
+	sourceByWorkload map[model.ObjectRef]string // one running pod per workload, as in client.explainFrom
+	// Conntrack entries outlive their pods. To still name a deleted pod, each index records the pods that were looked up
+	// in it, and the next index receives them as previousPods.
 	lookedUpPods, previousPods map[netip.Addr]client
 }
 
@@ -69,7 +69,8 @@ func newClientIndex(s *model.Snapshot, pods []model.Pod, previous map[netip.Addr
 	return index
 }
 
-// addProxySourceAddrs adds the addresses from which the proxies of `minato up` connect while there are NetworkPolicies.
+// addProxySourceAddrs adds the source addresses of the Ingress proxies of `minato up`. While NetworkPolicies exist,
+// each proxy connects to pods from the network address of its node's pod CIDR.
 func (d *clientIndex) addProxySourceAddrs() {
 	for n := range d.snapshot.Nodes() {
 		for _, cidr := range n.PodCIDRs {
@@ -79,8 +80,7 @@ func (d *clientIndex) addProxySourceAddrs() {
 	}
 }
 
-// clientAt returns the client at an address, and remembers a known pod for the next index. pod is the client's
-// "namespace/name" if the flow reports one.
+// clientAt returns the client that has an address. pod is the client's "namespace/name" if the flow reports one.
 func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	c, known := d.clientsByAddr[a]
 	if !known {
@@ -102,8 +102,8 @@ func (d *clientIndex) clientAt(a netip.Addr, pod string) client {
 	return client{model.ObjectRef{Kind: kindUnknown, ObjectName: model.ObjectName{Namespace: namespace}}, a.String()}
 }
 
-// runningSource returns the origin of a client. If the client's pod is gone, it returns another pod of the same workload,
-// or "" if none is left.
+// runningSource returns c.explainFrom. If that names a deleted pod, it returns another pod of the same workload, or ""
+// if the workload has no pods left.
 func (d *clientIndex) runningSource(c client) string {
 	if pod, ok := strings.CutPrefix(c.explainFrom, "pod/"); ok && d.workloads[pod] != c.workload {
 		return d.sourceByWorkload[c.workload]

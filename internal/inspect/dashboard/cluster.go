@@ -25,8 +25,8 @@ type Cluster struct {
 	Name              string
 	Mirror            *mirror.Mirror
 	Installed         *installed.Cluster // queries minato's pods; needed only if the cluster has them
-	FallbackNamespace string             // read if the account lacks cluster-wide permissions
-	NamespaceFilter   string             // the namespace to check; empty: all that the account may read
+	FallbackNamespace string             // the namespace to read if the account lacks cluster-wide permissions
+	NamespaceFilter   string             // the namespace to check; if empty, all readable namespaces are checked
 }
 
 // NewClusterConfig reads the cluster once and returns a dashboard Config for it. It fails if that first read fails.
@@ -56,17 +56,17 @@ func NewClusterConfig(ctx context.Context, target Cluster) (Config, error) {
 	}, nil
 }
 
-// cluster is a Source that rebuilds its snapshot whenever the mirror of the API objects has changed.
+// cluster is a Source for a cluster that is read through its API. It rebuilds its snapshot whenever the local copy of
+// the API objects (Mirror) has changed.
 type cluster struct {
 	Cluster
-	ctx context.Context // used for all API requests, because all pages share their results
+	ctx context.Context // replaces the HTTP request's context in API calls, whose results all browser tabs share
 
 	viewReader, pinger throttledReader[struct{}]
 	revision           uint64
 	current            atomic.Pointer[clusterView] // from the last successful read
 }
 
-// clusterView is the state of the cluster at one point in time.
 type clusterView struct {
 	snapshot *model.Snapshot
 

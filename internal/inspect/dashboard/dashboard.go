@@ -56,23 +56,23 @@ type Source interface {
 type Config struct {
 	Instance string
 	Source   Source
-	// Explain explains a connection. The page shows the text of an error.
+	// Explain explains a connection. If it returns an error, the page shows the error's text.
 	Explain func(context.Context, explain.Query) (explain.Result, error)
 	// Check checks all Services and Ingresses. It is called only while a page is open, and never twice at a time.
 	Check func(context.Context) (check.Report, error)
 	Pods  func(context.Context) ([]model.Pod, error)
-	// Flows prints the output of `minato flows`. It is called only while a page is open. If it is nil, the map shows only
-	// the connections that objects declare.
+	// Flows prints the output of `minato flows`. It is called only while a page is open. If it is nil, the map shows no
+	// live traffic, only the connections derived from Services, Ingresses and routes.
 	Flows func(context.Context, controlsocket.Query, io.Writer) error
 
-	NodeLocalServices map[model.ServiceName]bool // Services that every node answers itself
+	NodeLocalServices map[model.ServiceName]bool // Services that each node serves locally, without endpoints
 	Board             *status.Board              // the status of `minato up`
 
 	// The following fields are for a cluster that is read through a kubeconfig; see NewClusterConfig.
 
 	Refresh func(context.Context) // brings Source and Outage up to date; it is called while a page is open
 	Outage  func() error          // returns an error while the API does not answer
-	// AgentStatus asks the pods of minato for their status. It is called like Check.
+	// AgentStatus asks minato's pods for their status. It is called only while a page is open, and never concurrently.
 	AgentStatus func(context.Context) (AgentStatus, error)
 }
 
@@ -83,12 +83,12 @@ func (c Config) isRemote() bool { return c.Outage != nil }
 type Explanation struct {
 	Verdict        string   `json:"verdict"`
 	Doubtful       bool     `json:"doubtful,omitempty"` // the connection is delivered, but may still fail
-	Unknown        string   `json:"unknown,omitempty"`  // what could change the verdict, and how to find out
+	Unknown        string   `json:"unknown,omitempty"`  // missing information that could change the verdict
 	Cause          string   `json:"cause,omitempty"`    // why the connection fails or is doubtful
 	Fix            string   `json:"cure,omitempty"`
 	Text           string   `json:"text"`
 	Service        string   `json:"service,omitempty"`        // "namespace/name"
-	BackendService string   `json:"backendService,omitempty"` // same as Service, or the backend of the Ingress path
+	BackendService string   `json:"backendService,omitempty"` // for an HTTP route, its backend Service; otherwise Service
 	Addrs          []string `json:"addrs"`                    // proxies and backends that may receive the connection
 	Path           []Step   `json:"way"`
 	Advice         []string `json:"advice,omitempty"`
@@ -97,7 +97,7 @@ type Explanation struct {
 
 const (
 	minUpdateInterval = 250 * time.Millisecond // the shortest time between two updates of a page
-	pollInterval      = time.Second            // catches changes that produce no new snapshot
+	pollInterval      = time.Second            // how often to look for changes that produce no new snapshot
 	// checkInterval is the time after which an unchanged snapshot is checked again, because findings also depend on
 	// pods, their sockets and NetworkPolicies.
 	checkInterval     = 30 * time.Second
@@ -106,7 +106,6 @@ const (
 	flowsInterval = 3 * time.Second
 )
 
-// server answers the requests of all open pages.
 type server struct {
 	Config
 	findings    throttledReader[findings]
@@ -115,12 +114,12 @@ type server struct {
 	recorder    recorder
 }
 
-// Handler serves the page's files, the current state (/state), its changes (/events), the pods that can be sources
-// (/pods), and explanations (/explain).
+// Handler serves the page's files and its API: the current state (/state), a stream of changes (/events), the pods from
+// which a connection can be explained (/pods), and explanations (/explain).
 func Handler(c Config) http.Handler {
 	page, err := fs.Sub(pageFiles, "page")
 	if err != nil {
-		panic(err) // the directory is embedded
+		panic(err) // cannot happen: the directory is embedded in the binary
 	}
 
 	s := &server{Config: c}
@@ -149,14 +148,14 @@ func Handler(c Config) http.Handler {
 		w.Header().Set("Referrer-Policy", "no-referrer") // the page's address contains its token
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
-		if strings.HasSuffix(r.URL.Path, ".js") { // on Windows, the registry may name a type that browsers refuse
+		if strings.HasSuffix(r.URL.Path, ".js") { // Go takes MIME types from the Windows registry, which may be wrong
 			w.Header().Set("Content-Type", "text/javascript; charset=utf-8")
 		}
 		mux.ServeHTTP(w, r)
 	})
 }
 
-// refreshers returns the slow reads that a State depends on.
+// refreshers returns one function for each slow source of the State. Calling the function updates the source's data.
 func (s *server) refreshers() (refreshers []func(context.Context)) {
 	if s.Refresh != nil {
 		refreshers = append(refreshers, s.Refresh)
@@ -228,7 +227,8 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 
 	refreshed := wake.New()
 	work := s.refreshers()
-	// Watch only a local instance. In a remote cluster, the agents would send every connection through the API server.
+	// Watch for new connections only with `minato up`. In a remote cluster, the agents would have to report every
+	// connection through the API server.
 	if s.Flows != nil && !s.isRemote() {
 		work = append(work, s.recorder.watchNewFlows)
 	}
@@ -250,7 +250,7 @@ func (s *server) serveEvents(w http.ResponseWriter, r *http.Request) {
 	for {
 		stateJSON, err := json.Marshal(s.buildState(parseFilter(r)))
 		if err != nil {
-			panic(err) // cannot happen: strings, numbers and addresses only
+			panic(err) // cannot happen: a State holds only strings, numbers and addresses
 		}
 
 		if !bytes.Equal(stateJSON, lastSent) {

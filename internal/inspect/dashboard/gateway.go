@@ -60,7 +60,7 @@ func searchRoute(s *model.Snapshot, r *model.Route, text string) (out Ingress, f
 	return out, matchesRoute || len(out.Routes) > 0
 }
 
-// ruleText returns the first hostname of a route with the first match of one of its rules.
+// ruleText labels a rule with the route's first hostname and the rule's first match, as in "GET example.com/api".
 func ruleText(r *model.Route, rule int) string {
 	text := cmp.Or(cmp.Or(r.Hostnames...), "*")
 	if matches := r.Rules[rule].Matches; len(matches) > 0 {
@@ -73,7 +73,7 @@ func ruleText(r *model.Route, rule int) string {
 	return text
 }
 
-// addRoute appends the result of newRoute. Beyond MaxRoutes, it only counts the route and does not call newRoute.
+// addRoute appends the result of newRoute to i.Routes. If the list is full, it increments i.OmittedRoutes instead.
 func (i *Ingress) addRoute(newRoute func() Route) {
 	if len(i.Routes) == MaxRoutes {
 		i.OmittedRoutes++
@@ -96,7 +96,7 @@ func addGateways(out *State, s *model.Snapshot, checked findings, f filter) {
 	}
 
 	for g := range s.GatewayAPI.Gateways.Values() {
-		if !f.includesNamespace(g.Ref.Namespace) || g.Class == "" { // a Gateway without a class is synthetic
+		if !f.includesNamespace(g.Ref.Namespace) || g.Class == "" { // no class: the Gateway is only assumed to exist
 			continue
 		}
 

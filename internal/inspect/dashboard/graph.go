@@ -16,18 +16,18 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxEdgeLabels limits the labels of an Edge.
 const maxEdgeLabels = 4
 
-// graph has all boxes and edges of a cluster. Their outcomes come from the last check and from the flows.
+// graph holds all boxes and edges of the map, before filtering. Whether one is drawn as failing depends on the last
+// check of the cluster and on the observed connections.
 type graph struct {
 	snapshot *model.Snapshot
 	findings findings
 	filter   filter
 	boxes    map[string]*Box
 	edges    map[[2]string]*Edge
-	// standInBoxes maps an object to the Box of another object that is drawn in its place. A workload is drawn as its Service,
-	// and a Gateway's Service as the Gateway.
+	// standInBoxes holds, for an object without its own Box, the Box that represents it. A workload is represented by its
+	// Service, and a Gateway's Service by the Gateway.
 	standInBoxes map[model.ObjectRef]*Box
 	routePlan    *route.Plan // nil until canaryPaths needs it
 }
@@ -43,7 +43,7 @@ func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *
 	}
 
 	for gateway := range s.GatewayAPI.Gateways.Values() {
-		if gateway.Class != "" { // a Gateway without a class is synthetic
+		if gateway.Class != "" { // no class: the Gateway could not be read, and is only assumed to exist
 			g.addGateway(gateway)
 		}
 	}
@@ -72,8 +72,8 @@ func newGraph(s *model.Snapshot, checked findings, f filter, recorded traffic) *
 	return g
 }
 
-// addTraffic adds the recorded links. It skips a link to a deleted Service or port if the client is gone too, or has
-// since moved to another port.
+// addTraffic adds an Edge for each observed link. Links to a deleted Service or port are shown as failures, unless the
+// client is gone too or has since connected to another port of that Service.
 func (g *graph) addTraffic(recorded traffic) {
 	lastSeen := map[[2]model.ObjectRef]time.Time{}
 	for _, l := range recorded.links {
@@ -94,7 +94,6 @@ func (g *graph) addTraffic(recorded traffic) {
 	}
 }
 
-// ensureBox returns the Box of an object, and creates it if necessary.
 func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 	id := strings.TrimSpace(ref.String())
 	if g.boxes[id] == nil {
@@ -113,8 +112,8 @@ func (g *graph) ensureBox(ref model.ObjectRef, h Health) *Box {
 	return g.boxes[id]
 }
 
-// extendFilterMatch lets a Box pass the filter if matches returns true. The lists search more than an object's name, and this
-// makes the map find the same objects.
+// extendFilterMatch lets a Box pass the filter if matches returns true. By default only the Box's name is searched,
+// whereas the page's lists also search fields such as addresses and hosts.
 func (g *graph) extendFilterMatch(b *Box, matches func() bool) {
 	b.passesFilter = b.passesFilter || (g.filter.includesNamespace(b.Namespace) && matches())
 }
@@ -128,7 +127,7 @@ func (g *graph) addEdge(from, to *Box, label string, e Edge) {
 		g.edges[key] = merged
 	}
 
-	// Take the outcome and query of e if it is worse, or if it is equally bad and the first one seen in real traffic.
+	// The merged Edge shows the worst outcome. In a tie, observed traffic wins over a connection that is only configured.
 	order := e.Outcome.compare(merged.Outcome)
 	firstObserved := e.Observed && !merged.Observed
 	if order < 0 || (order == 0 && firstObserved) {
@@ -152,7 +151,8 @@ const (
 	viaExternalAddr = true
 )
 
-// edgeToPort returns an Edge with the outcome and the query for one port of a Service. The caller sets the source.
+// edgeToPort returns an Edge that leads to one port of a Service, with its Outcome, Reason and Query filled in. The
+// caller sets where the Edge starts.
 func (g *graph) edgeToPort(s *model.Service, index int, external bool) Edge {
 	h := g.findings.serviceHealth(s).forPort(s, index, external)
 	p := s.Ports[index]
@@ -179,7 +179,7 @@ func (g *graph) addService(s *model.Service, workloads map[string]model.ObjectRe
 	for backend := range s.AllBackends() {
 		if w, known := workloads[backend.Pod]; known {
 			b.Workload = cmp.Or(b.Workload, w.Kind+" "+w.Name)
-			// A workload behind several Services is drawn as the Service of the same name, or else as the first one.
+			// If several Services select a workload, the one with the workload's name represents it, or else the first one.
 			if g.standInBoxes[w] == nil || w.ObjectName == s.Name {
 				g.standInBoxes[w] = b
 			}
@@ -239,8 +239,8 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 		e = g.edgeToPort(s, slices.Index(s.Ports, *port), viaClusterIP)
 	}
 
-	// Whether the problem breaks traffic depends on the controller. So use the outcome that the check gave the Ingress or
-	// route, if that is worse.
+	// Controllers differ in whether a bad backend reference breaks traffic. The check has taken that into account when it
+	// rated the Ingress or route, so use that rating if it is worse.
 	if problem != nil && from.Outcome.compare(e.Outcome) < 0 {
 		e.Outcome = from.Outcome
 		e.Reason = problem.Text
@@ -258,8 +258,8 @@ func (g *graph) connectBackend(from *Box, label string, name model.ServiceName, 
 	return e.Outcome
 }
 
-// addIncomingEdge adds the Edge that leads into b. The Edge takes b's outcome only if that is worse than the outcome of
-// b's backends, which have their own edges.
+// addIncomingEdge adds the Edge that leads to an Ingress, Gateway or route b. backends is the worst outcome of b's
+// backends. The Edge shows b's problem only if that is worse, because the backends' own edges show theirs.
 func (g *graph) addIncomingEdge(from, b *Box, backends Outcome, clickQuery Query) {
 	e := Edge{Outcome: Passes, Query: clickQuery}
 	if b.Outcome.compare(backends) < 0 {
@@ -281,7 +281,8 @@ func (g *graph) canaryPaths(i *model.Ingress) []ingress.CanaryPath {
 	return g.routePlan.CanaryPaths(i)
 }
 
-// addIngress adds the Box of an Ingress, with edges from outside and to its backends. A click explains the worst path.
+// addIngress adds the Box of an Ingress, with edges from outside and to its backends. Clicking the Box explains the
+// Ingress path with the worst outcome.
 func (g *graph) addIngress(i *model.Ingress) {
 	b := g.ensureBox(model.ObjectRef{Kind: "Ingress", ObjectName: i.Name}, g.findings.ingresses[i.Name])
 	g.extendFilterMatch(b, func() bool {
@@ -334,7 +335,8 @@ func (g *graph) addGateway(gateway *model.Gateway) {
 	g.addIncomingEdge(g.outsideBox(), b, Passes, b.Query)
 }
 
-// addRoute adds the Box of a route, with edges from its Gateways and to its backends. A click explains the worst rule.
+// addRoute adds the Box of a route, with edges from its Gateways and to its backends. Clicking the Box explains the
+// rule with the worst outcome.
 func (g *graph) addRoute(r *model.Route) {
 	b := g.ensureBox(r.Ref, g.findings.otherKinds[r.Ref])
 	g.extendFilterMatch(b, func() bool {
@@ -376,7 +378,7 @@ func (g *graph) addRoute(r *model.Route) {
 func (g *graph) addLink(l link, deniedRecently bool) {
 	e := Edge{Outcome: Passes, Query: Query{To: l.sampleDest.String(), Protocol: l.protocol}}
 	label := fmt.Sprintf("%d/%s", l.port, l.protocol)
-	if l.protocol == "icmp" { // explain knows only connections to ports
+	if l.protocol == "icmp" { // explain cannot trace ICMP, which has no ports
 		return
 	}
 
@@ -390,18 +392,18 @@ func (g *graph) addLink(l link, deniedRecently bool) {
 			e.Reason = why
 			e.Query.To = fmt.Sprintf("%s.%s:%d", l.to.Name, l.to.Namespace, l.port)
 		}
-		if l.isExternal || l.from.Namespace == "" { // only pods resolve the names of Services
+		if l.isExternal || l.from.Namespace == "" { // explain by IP: only pods can resolve Service names
 			e.Query.To = l.sampleDest.String()
 		}
 	}
 
-	// An observed failure takes precedence, unless the check's outcome is worse.
+	// Show a failure seen in real traffic, unless the check has found a worse problem with the port.
 	if outcome, reason := l.outcome(deniedRecently); outcome != Passes && outcome.compare(e.Outcome) <= 0 {
 		e.Outcome = outcome
 		e.Reason = reason
 	}
 
-	// Every pod queries the cluster DNS, and these edges would hide all others.
+	// Leave out working connections to the cluster DNS. Every pod has one, and they would clutter the map.
 	isClusterDNS := l.port == 53 && l.to.Namespace == "kube-system"
 	if e.Outcome == Passes && isClusterDNS && g.filter.namespace != l.to.Namespace {
 		return
@@ -434,7 +436,7 @@ func (g *graph) findServicePort(l link) (*model.Service, int) {
 }
 
 // missingTargetReason returns a message if the Service or the port of a link no longer exists, and "" otherwise.
-// Connections to such a port are refused at once, so the nodes never list them.
+// Conntrack cannot show this failure, because refused connections leave no entry.
 func (g *graph) missingTargetReason(l link) string {
 	s, i := g.findServicePort(l)
 	switch {
@@ -446,10 +448,9 @@ func (g *graph) missingTargetReason(l link) string {
 	return fmt.Sprintf("the Service no longer has port %d/%s", l.port, l.protocol)
 }
 
-// connectClient adds an Edge that starts at a workload.
 func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e Edge) {
 	from := g.boxRepresenting(client)
-	if from == to && e.Outcome != Passes { // a failing connection to a workload's own Service needs two boxes
+	if from == to && e.Outcome != Passes { // to show the failure, draw the workload apart from its own Service
 		from = g.ensureBox(client, Health{})
 	}
 	if from != to {
@@ -457,7 +458,7 @@ func (g *graph) connectClient(client model.ObjectRef, to *Box, label string, e E
 	}
 }
 
-// boxRepresenting returns the Box that represents an object. That is another object's Box if the object has an alias.
+// boxRepresenting returns the Box that stands in for an object, or else the object's own Box.
 func (g *graph) boxRepresenting(ref model.ObjectRef) *Box {
 	if b := g.standInBoxes[ref]; b != nil {
 		return b
@@ -465,10 +466,13 @@ func (g *graph) boxRepresenting(ref model.ObjectRef) *Box {
 	return g.ensureBox(ref, Health{})
 }
 
-// outcome says how the link's connections have fared. The reason is empty if they pass.
+// outcome reports whether the link's connections succeed. If they do not, reason says why.
 func (l link) outcome(deniedRecently bool) (o Outcome, reason string) {
+	if l.isAllowedNow { // the denials are from before the policies were fixed
+		return Passes, ""
+	}
+
 	switch {
-	case l.isAllowedNow: // the denials are from before the policies were fixed
 	case l.deniedPackets > 0 && deniedRecently:
 		return Fails, "a NetworkPolicy denies it"
 	case l.deniedPackets > 0:

@@ -16,7 +16,7 @@ const maxFindings = 10
 // Health holds the findings of the last check for one object.
 type Health struct {
 	Broken   bool    `json:"broken,omitempty"`
-	Rank     int     `json:"rank,omitempty"` // 1 for the object with the worst finding; 0 if it has none
+	Rank     int     `json:"rank,omitempty"` // position of the object's worst finding in the report, from 1; 0 if none
 	Findings []Cause `json:"findings,omitempty"`
 }
 
@@ -45,7 +45,6 @@ func (h Health) outcome() Outcome {
 	return Passes
 }
 
-// worstReason returns the reason of the worst finding, or "" if there are no findings.
 func (h Health) worstReason() string {
 	if len(h.Findings) == 0 {
 		return ""
@@ -72,7 +71,6 @@ func (h Health) forPort(svc *model.Service, portIndex int, external bool) Health
 	})
 }
 
-// withoutFindings returns a copy of h without the findings for which drop returns true.
 func (h Health) withoutFindings(drop func(Cause) bool) Health {
 	if !slices.ContainsFunc(h.Findings, drop) {
 		return h
@@ -90,7 +88,7 @@ func (h Health) withoutFindings(drop func(Cause) bool) Health {
 // findings is the result of a check, by object.
 type findings struct {
 	services, ingresses map[model.ObjectName]Health
-	otherKinds          map[model.ObjectRef]Health // Gateways, routes and all other kinds
+	otherKinds          map[model.ObjectRef]Health // Gateways, routes and any other objects
 	notChecked          []string
 	calls               []*check.Call
 	findingsByCall      map[*check.Call]check.Entry // only calls that have a finding

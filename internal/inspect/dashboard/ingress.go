@@ -30,8 +30,8 @@ type Route struct {
 	URL     string `json:"url"`     // an example request that matches the rule
 }
 
-// searchIngress returns an Ingress with the routes that match the search text. If its name, class or an address
-// matches, all routes do. found is false if nothing matches.
+// searchIngress converts an Ingress for the page, keeping only the paths that match the search text. If the Ingress's
+// name, class or address matches, it keeps all paths. found is false if nothing matches.
 func searchIngress(ing *model.Ingress, text string) (out Ingress, found bool) {
 	out = Ingress{
 		Namespace: ing.Name.Namespace,
@@ -47,12 +47,8 @@ func searchIngress(ing *model.Ingress, text string) (out Ingress, found bool) {
 
 	matchesIngress := anyContains(text, ing.Name.String(), ing.Class) || anyContains(text, out.Addrs...)
 	forEachPath(ing, nil, func(rule, host, path string, b model.IngressBackend) {
-		switch {
-		case !matchesIngress && !anyContains(text, rule, b.String()): // no match, so skip the path
-		case len(out.Routes) == MaxRoutes:
-			out.OmittedRoutes++
-		default:
-			out.Routes = append(out.Routes, Route{Rule: rule, Backend: b.String(), URL: exampleURL(ing, host, path)})
+		if matchesIngress || anyContains(text, rule, b.String()) {
+			out.addRoute(func() Route { return Route{Rule: rule, Backend: b.String(), URL: exampleURL(ing, host, path)} })
 		}
 	})
 	return out, matchesIngress || len(out.Routes) > 0

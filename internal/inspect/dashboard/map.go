@@ -8,18 +8,18 @@ import (
 	"minato/internal/model"
 )
 
-// The limits of one Map. Beyond them, users choose a namespace or search.
+// The size limits of a Map. To see the rest of a larger cluster, users choose a namespace or search.
 const (
 	MaxBoxes = 60
 	MaxEdges = 120
-	// maxNeighbors limits the neighbors added for one box, so that a popular box leaves room for other failures.
+	// maxNeighbors limits the neighbors shown for one failing box, so that it leaves room for other failures.
 	maxNeighbors = 3
 )
 
 // MapSource says where the edges of a Map come from.
 type MapSource string
 
-// The sources of a Map. Edges that objects declare are included whatever the source.
+// The sources of a Map. The edges derived from Services, Ingresses and routes are always included.
 const (
 	MapLoading     MapSource = "reading" // the nodes have not answered yet
 	MapFromFlows   MapSource = "flows"
@@ -43,14 +43,14 @@ type Box struct {
 	Kind      string  `json:"kind"`
 	Namespace string  `json:"namespace,omitempty"`
 	Name      string  `json:"name"`
-	Workload  string  `json:"workload,omitempty"` // behind a Service, such as "Deployment web"; may be unknown
+	Workload  string  `json:"workload,omitempty"` // the workload behind a Service, such as "Deployment web"
 	Detail    string  `json:"detail,omitempty"`   // short status, such as "2/3 ready"
 	Outcome   Outcome `json:"outcome"`
-	Reason    string  `json:"reason,omitempty"`  // for an Outcome other than Passes
-	Query     Query   `json:"question,omitzero"` // if zero, the query of its worst edge applies
+	Reason    string  `json:"reason,omitempty"`  // why the Outcome is not Passes
+	Query     Query   `json:"question,omitzero"` // sent on a click; if zero, the page uses the worst edge's Query
 
-	rank         int  // as in Health
-	passesFilter bool // the box passes the filter
+	rank         int // as in Health
+	passesFilter bool
 	service      *model.Service
 }
 
@@ -60,10 +60,10 @@ type Edge struct {
 	To          string   `json:"to"`
 	Observed    bool     `json:"observed,omitempty"`    // seen by the nodes, rather than only declared by an object
 	Connections int      `json:"connections,omitempty"` // number of connections that the nodes track now
-	Labels      []string `json:"labels"`                // its first ports or paths
-	Outcome     Outcome  `json:"outcome"`               // the worst one
+	Labels      []string `json:"labels"`                // the first few ports or paths
+	Outcome     Outcome  `json:"outcome"`               // the worst outcome of the connections
 	Reason      string   `json:"reason,omitempty"`
-	Query       Query    `json:"question"` // explains a connection that has this Outcome
+	Query       Query    `json:"question"` // sent on a click; selects a connection with this Outcome
 }
 
 // Query is the explain.Query that the page sends when a Box or an Edge is clicked.
@@ -108,7 +108,7 @@ func (s *server) buildMap(snapshot *model.Snapshot, checked findings, f filter) 
 // priority, then doubtful connections, then working ones, then unconnected boxes. Connection counts play no role, so
 // the selection is stable while traffic varies.
 func (m *Map) selectFromGraph(g *graph) {
-	// Keep the edges with an end that passes the filter. Sort them worst first, and observed before declared.
+	// Keep an edge if either of its boxes passes the filter. Sort failures first, then observed traffic.
 	edges := slices.DeleteFunc(slices.Collect(maps.Values(g.edges)),
 		func(e *Edge) bool { return !g.boxes[e.From].passesFilter && !g.boxes[e.To].passesFilter })
 	slices.SortFunc(edges, func(a, b *Edge) int {
@@ -120,7 +120,7 @@ func (m *Map) selectFromGraph(g *graph) {
 		edgesByBox[e.From], edgesByBox[e.To] = append(edgesByBox[e.From], e), append(edgesByBox[e.To], e)
 	}
 
-	// Keep the boxes that pass the filter or are an end of such an edge, worst first.
+	// Keep the boxes that pass the filter or are connected by one of these edges. Sort failures first.
 	boxes := slices.DeleteFunc(slices.Collect(maps.Values(g.boxes)),
 		func(b *Box) bool { return !b.passesFilter && edgesByBox[b.ID] == nil })
 	slices.SortFunc(boxes, func(a, b *Box) int {
@@ -166,7 +166,8 @@ type boxSelection struct {
 	boxes      map[string]*Box
 }
 
-// addByOutcome adds the boxes that have the given outcome, then the edges that have it, and then a few neighbors.
+// addByOutcome selects the boxes that have the given outcome, then the boxes at both ends of the edges that have it,
+// and finally a few of their neighbors.
 func (c boxSelection) addByOutcome(outcome Outcome, boxes []*Box, edges []*Edge) {
 	for _, b := range boxes {
 		if b.Outcome == outcome {
@@ -174,7 +175,7 @@ func (c boxSelection) addByOutcome(outcome Outcome, boxes []*Box, edges []*Edge)
 		}
 	}
 
-	// Skip edges to a selected box here, so that the many clients of one broken Service do not fill the map.
+	// Add only one client per destination, so that the many clients of one broken Service do not fill the map.
 	for _, e := range edges {
 		if e.Outcome == outcome && c.boxes[e.To] == nil {
 			c.add(e.From, e.To)
@@ -203,8 +204,8 @@ func (c boxSelection) add(ids ...string) bool {
 	return true
 }
 
-// addWithDownstream selects both ends of an edge and, if its target is new, follows the target's outgoing edges. So a
-// map at its size limit shows whole paths instead of only the first hop of each.
+// addWithDownstream selects both boxes of an edge, and then recursively the boxes that the destination connects to. A
+// map that reaches its size limit then shows whole paths instead of only the first hop of each.
 func (c boxSelection) addWithDownstream(e *Edge) {
 	alreadySelected := c.boxes[e.To] != nil
 	added := c.add(e.From, e.To)

@@ -11,7 +11,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// The limits of one Step. Explanation.Text has the complete lists.
+// These limit how many nodes and endpoints one Step shows. Explanation.Text has the complete lists.
 const (
 	maxPlaces = 3
 	maxStops  = 3 // per Place
@@ -28,18 +28,19 @@ const (
 	Excluded Outcome = "left out"
 )
 
-// Step is one row in the drawing of a connection. The connection passes one of its Places.
+// Step is one row in the drawing of a connection, such as "backend". Its Places are alternatives: the connection goes
+// through one of them.
 type Step struct {
 	Role          string  `json:"role"` // source, name, entry node, address, Ingress proxy, Gateway, route, backend or end
 	Places        []Place `json:"places"`
 	OmittedPlaces int     `json:"more,omitempty"` // number of nodes that are not listed
 }
 
-// Place holds the Stops of a Step that are on the same node.
+// Place is one node within a Step, with the Stops on that node.
 type Place struct {
 	Caption      string  `json:"caption,omitempty"`
 	Hop          bool    `json:"hop,omitempty"` // the connection comes from another node
-	Outcome      Outcome `json:"outcome"`       // the best one of its Stops
+	Outcome      Outcome `json:"outcome"`       // the best outcome among the Stops
 	Stops        []Stop  `json:"stops"`
 	OmittedStops int     `json:"more,omitempty"` // number of Stops that are not listed
 }
@@ -53,7 +54,6 @@ type Stop struct {
 	node string
 }
 
-// newStop returns a Stop with the non-empty details.
 func newStop(outcome Outcome, title string, details ...string) Stop {
 	details = slices.DeleteFunc(append([]string{}, details...), func(line string) bool { return line == "" })
 	return Stop{Title: title, Details: details, Outcome: outcome}
@@ -64,11 +64,11 @@ func (s Stop) onNode(node string) Stop {
 	return s
 }
 
-// pathBuilder collects the Steps of a connection. It decides nothing: every fact comes from the explanation.
+// pathBuilder collects the Steps of a connection. It only formats an explain.Result, and does no tracing itself.
 type pathBuilder struct {
 	snapshot     *model.Snapshot
 	steps        []Step
-	currentNodes []string // where the connection may be after the last Step; empty if it is on no node or if that is unknown
+	currentNodes []string // the nodes that the connection may be on after the last Step; empty if outside or unknown
 }
 
 // buildPath converts an explanation into the Steps that the page draws.
@@ -89,7 +89,7 @@ func buildPath(r explain.Result, s *model.Snapshot) []Step {
 	case r.Verdict != explain.Delivered:
 		allExcluded := !slices.ContainsFunc(b.steps[last].Places, func(p Place) bool { return p.Outcome != Excluded })
 		b.addStep("end", newStop(Fails, string(r.Verdict), r.Reason))
-		if allExcluded { // the connection reaches none of these endpoints, so draw the end before them
+		if allExcluded { // no endpoint of the last Step is reached, so the verdict goes above that Step
 			b.steps[last], b.steps[last+1] = b.steps[last+1], b.steps[last]
 		}
 	case r.Doubt != "":
@@ -158,7 +158,6 @@ func (b *pathBuilder) addGateway(r explain.Result) {
 	}
 }
 
-// addStep adds a Step with a single Stop.
 func (b *pathBuilder) addStep(role string, s Stop) {
 	p := Place{Outcome: s.Outcome, Stops: []Stop{s}}
 	if s.node != "" {
@@ -176,7 +175,8 @@ func (b *pathBuilder) needsHop(node string) bool {
 	return slices.ContainsFunc(b.currentNodes, func(n string) bool { return n != node })
 }
 
-// addStepByNode adds a Step that groups the stops by node. Failures come first, so that the limits never hide them.
+// addStepByNode adds a Step that groups the stops by node. It sorts failures first, so that they survive when a long
+// list is truncated.
 func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	if len(stops) == 0 {
 		return
@@ -199,7 +199,7 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 		}
 	}
 
-	// nodes is ordered by worst outcome. Cut it to the limit before sorting it by name.
+	// Nodes with failures come first in nodes. Truncate the list before sorting by name, so that these nodes are kept.
 	step := Step{Role: role, OmittedPlaces: max(0, len(nodes)-maxPlaces)}
 	listed := nodes[:len(nodes)-step.OmittedPlaces]
 	for _, node := range slices.Sorted(slices.Values(listed)) {
@@ -207,7 +207,6 @@ func (b *pathBuilder) addStepByNode(role string, stops []Stop) {
 	}
 
 	b.steps = append(b.steps, step)
-	// The next Step starts from the nodes on which the connection passes.
 	b.currentNodes = reached
 }
 
@@ -250,7 +249,8 @@ func entryStop(r explain.Result) Stop {
 	return newStop(Passes, r.Node, explain.FormatAddrPort(r.Addr)+"/"+r.Protocol, service).onNode(r.Node)
 }
 
-// proxyStops returns the Ingress proxies if the explanation does not reach them through a Service.
+// proxyStops returns a Stop for each Ingress proxy. It is used when no Service is in front of the proxies, so that
+// r.Backends does not list them.
 func (w *pathBuilder) proxyStops(r explain.Result) (stops []Stop) {
 	if r.Node != "" {
 		return []Stop{newStop(Passes, "Ingress proxy of "+r.Node).onNode(r.Node)}
@@ -279,7 +279,6 @@ func (w *pathBuilder) proxyStops(r explain.Result) (stops []Stop) {
 	return stops
 }
 
-// endpointKind says whether the endpoints of a Step are Ingress proxies.
 type endpointKind int
 
 const (
@@ -294,7 +293,7 @@ func endpointStops(
 ) (stops []Stop) {
 	add := func(outcome Outcome, addr netip.AddrPort, pod, node, share, reason string) {
 		s := newStop(outcome, pod, explain.FormatAddrPort(addr)+share, reason)
-		// An endpoint without a pod needs another title.
+		// The title is normally the pod's name. Without a pod, use the node or the address.
 		switch {
 		case pod == "" && kind == proxyEndpoints && node != "":
 			s.Title = "Ingress proxy of " + node
@@ -323,7 +322,6 @@ func endpointStops(
 	return stops
 }
 
-// formatAddrs joins the first few addresses with commas.
 func formatAddrs(addrs []netip.Addr) string {
 	return strings.Join(plural.Truncate(model.Strings(addrs), maxStops), ", ")
 }

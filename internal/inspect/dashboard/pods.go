@@ -7,13 +7,13 @@ import (
 	"minato/internal/model"
 )
 
-// ClientPods holds the pods that the page offers as sources.
+// ClientPods lists the pods that the user can choose as the client of a connection to explain.
 type ClientPods struct {
 	Pods     []Pod `json:"pods"`
 	Matching int   `json:"matching"` // number of pods that match the search text; at most MaxPods are listed
 }
 
-// Pod is a pod at which a connection can start.
+// Pod is one entry of ClientPods.
 type Pod struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`

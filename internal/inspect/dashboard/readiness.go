@@ -13,7 +13,7 @@ import (
 // readiness counts the endpoints of a Service. A pod counts once, whatever ports and addresses it has.
 type readiness struct {
 	ready, total                              int
-	portsWithEndpoints, portsWithoutEndpoints []string // the ports with and without a ready endpoint
+	portsWithEndpoints, portsWithoutEndpoints []string
 }
 
 // serviceReadiness counts the pods of a Service, and finds the ports that have a ready endpoint. An endpoint without a
@@ -42,11 +42,10 @@ func serviceReadiness(s *model.Service) (r readiness) {
 
 func portText(p model.Port) string { return fmt.Sprintf("%d/%s", p.Port, p.Protocol) }
 
-// allPortsReady reports whether every port has a ready endpoint.
 func (r readiness) allPortsReady() bool { return r.ready > 0 && len(r.portsWithoutEndpoints) == 0 }
 
-// String summarizes the readiness. If ready endpoints serve only some ports or none, it names the ports instead of
-// counting ready endpoints.
+// String summarizes the readiness, as in "2 of 3 endpoints ready". If there are ready endpoints but a port has none, it
+// names ports instead, as in "endpoints only for port 80/tcp".
 func (r readiness) String() string {
 	count := fmt.Sprintf("%d of %d endpoints ready", r.ready, r.total)
 	switch {

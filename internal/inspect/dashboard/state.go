@@ -11,7 +11,7 @@ import (
 	"minato/internal/model"
 )
 
-// The limits of one State. In a cluster of 10,000 Services, users search instead of scrolling.
+// The maximum lengths of the lists in a State. In a large cluster, users search instead of scrolling.
 const (
 	MaxServices  = 200
 	MaxBackends  = 100 // per Service
@@ -33,10 +33,10 @@ type State struct {
 	ClusterComponents []Component `json:"cluster"` // components that belong to no node
 
 	Ingresses         []Ingress `json:"ingresses"`
-	MatchingIngresses int       `json:"matchingIngresses"`   // at most MaxIngresses are listed
+	MatchingIngresses int       `json:"matchingIngresses"`   // includes those beyond MaxIngresses, which are not listed
 	Checked           bool      `json:"checked"`             // the first check has finished
 	Broken            int       `json:"broken"`              // number of broken Services and Ingresses
-	NotChecked        []string  `json:"notChecked"`          // what the check could not see
+	NotChecked        []string  `json:"notChecked"`          // the parts of the cluster that could not be checked
 	Remote            bool      `json:"remote,omitempty"`    // the cluster is read through a kubeconfig
 	Namespace         string    `json:"namespace,omitempty"` // if set, only this namespace is listed
 	Outage            string    `json:"outage,omitempty"`    // why the State may be out of date
@@ -64,7 +64,7 @@ type Service struct {
 	Frontends       []Frontend `json:"frontends"`
 	Backends        []Backend  `json:"backends"`
 	OmittedBackends int        `json:"more,omitempty"` // number of backends that are not listed
-	NodeLocal       bool       `json:"own,omitempty"`  // every node answers itself, without endpoints
+	NodeLocal       bool       `json:"own,omitempty"`  // each node serves it locally, without endpoints
 	Problems        []string   `json:"problems,omitempty"`
 	Readiness       string     `json:"readiness,omitempty"` // such as "2 of 3 endpoints ready"
 	Working         bool       `json:"working,omitempty"`   // every port has a ready endpoint, and nothing is broken
@@ -85,7 +85,7 @@ type Backend struct {
 	Pod   string     `json:"pod,omitempty"` // "namespace/name"
 	Node  string     `json:"node,omitempty"`
 	State string     `json:"state"`           // "ready", "terminating" or "not ready"
-	Proxy bool       `json:"proxy,omitempty"` // it is an Ingress proxy
+	Proxy bool       `json:"proxy,omitempty"` // the endpoint is an Ingress or Gateway proxy
 }
 
 // Node is one node with the status of its components.
@@ -96,15 +96,15 @@ type Node struct {
 	Components []Component  `json:"components"`
 }
 
-// Component is the status of one component. It fails while Error is set.
+// Component is the status of one component of minato. A non-empty Error means that the component is failing.
 type Component struct {
 	Name            string `json:"name"`
 	AppliedRevision uint64 `json:"applied"`
 	SeenRevision    uint64 `json:"seen"`
 	Error           string `json:"error,omitempty"`
-	Note            string `json:"note,omitempty"`   // see status.Entry
+	Note            string `json:"note,omitempty"`   // a warning that does not count as a failure
 	Since           int64  `json:"since"`            // Unix seconds
-	Behind          bool   `json:"behind,omitempty"` // it works, but has not applied the newest revision
+	Behind          bool   `json:"behind,omitempty"` // healthy, but has not applied the newest snapshot yet
 }
 
 // buildState builds a State from the current snapshot, the component status and the last check. It lists the Services
@@ -289,7 +289,8 @@ func anyContains(text string, values ...string) bool {
 	return slices.ContainsFunc(values, func(v string) bool { return strings.Contains(strings.ToLower(v), text) })
 }
 
-// describeService converts a Service for the page. conflicts describes the address conflicts that it has lost.
+// describeService converts a Service for the page. conflicts has one message for each of its addresses that another
+// Service has taken.
 func (c Config) describeService(svc *model.Service, conflicts []string) Service {
 	out := Service{
 		Namespace:    svc.Name.Namespace,

@@ -20,12 +20,11 @@ type throttledReader[T any] struct {
 	read   func(context.Context) (T, error)
 	maxAge time.Duration // an older result is read again even if the revision is unchanged
 
-	isStale atomic.Bool // set to treat the last result as older than maxAge
+	isStale atomic.Bool // if true, the next refresh reads again even if the result is recent
 	readMu  sync.Mutex
 	last    atomic.Pointer[readResult[T]] // nil before the first read
 }
 
-// readResult is the outcome of one read by a throttledReader.
 type readResult[T any] struct {
 	value      T
 	err        error
@@ -52,13 +51,13 @@ func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 		}
 	}
 
-	if ctx.Err() != nil { // the page was closed while another one was reading
+	if ctx.Err() != nil { // the browser disconnected while this call waited for the lock
 		return
 	}
 
 	start := time.Now()
 	value, err := r.read(ctx)
-	if ctx.Err() != nil { // the page was closed, so the result may be incomplete
+	if ctx.Err() != nil { // the browser disconnected, so the result may be incomplete
 		return
 	}
 
@@ -71,7 +70,6 @@ func (r *throttledReader[T]) refresh(ctx context.Context, revision uint64) {
 	})
 }
 
-// lastError returns the error of the last read.
 func (r *throttledReader[T]) lastError() error {
 	if last := r.last.Load(); last != nil {
 		return last.err

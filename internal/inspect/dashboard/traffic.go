@@ -20,16 +20,16 @@ import (
 	"minato/internal/sys/controlsocket"
 )
 
-// The limits of the recorder.
 const (
-	// MaxLinks limits how many pairs of client workload and destination port are remembered. Failing links may exceed it
-	// by a fifth.
+	// MaxLinks limits how many links (pairs of client workload and destination port) are remembered. Another 20% are
+	// allowed for links whose connections fail.
 	MaxLinks = 5000
-	// maxFlowsBetweenListings limits the new connections, and the unanswered ones, that are kept until the next listing.
+	// maxFlowsBetweenListings limits the connections remembered from one listing of conntrack to the next. It applies
+	// separately to new connections and to unanswered TCP handshakes.
 	maxFlowsBetweenListings = 5000
 
 	linkTTL      = 10 * time.Minute // how long a link is kept after its last connection
-	maxDenialAge = time.Minute      // nodes list a denial for longer, even if the policy has been fixed since
+	maxDenialAge = time.Minute      // an older NetworkPolicy denial may be fixed by now, so it is only doubtful
 )
 
 // errNoFlows is returned by Config.Flows if the cluster has no agents to report connections.
@@ -45,12 +45,13 @@ type linkKey struct {
 	protocol string
 }
 
-// link summarizes the connections from one workload to one port, as of the last listing that contained any.
+// link summarizes the connections from one workload to one port. Its counters are from the most recent conntrack
+// listing that had such a connection.
 type link struct {
 	linkKey
 	sampleSource    string         // source of a sample connection, preferably a failing one
 	sampleDest      netip.AddrPort // destination of the sample connection
-	isExternal      bool           // addr is not a ClusterIP
+	isExternal      bool           // sampleDest is not a ClusterIP
 	connectionCount int
 	unansweredCount int
 	deniedPackets   uint64
@@ -74,10 +75,11 @@ type traffic struct {
 // handshakeKey identifies a TCP connection whose SYN has not been answered yet.
 type handshakeKey struct{ client, frontend netip.AddrPort }
 
-// recorder condenses connections into links. Its memory does not grow with the number of connections.
+// recorder aggregates connections into links, one per client workload and destination port. Its memory does not grow
+// with the number of connections.
 type recorder struct {
 	Config
-	onDenialResolved func() // called when a denied link turns out to be allowed now; may be nil
+	onDenialResolved func() // called when NetworkPolicies allow a link that they used to deny; may be nil
 
 	// Only readTraffic uses these fields, and throttledReader never runs it concurrently.
 	links             map[linkKey]*link
@@ -85,7 +87,7 @@ type recorder struct {
 	previousClients   map[netip.Addr]client
 	hasListedFlows    bool
 
-	watchMu      sync.Mutex // held by the one page that watches on behalf of all
+	watchMu      sync.Mutex // held during watchNewFlows, so that all browser tabs share one watch
 	mu           sync.Mutex // guards the fields below
 	newFlows     map[newFlowKey]flows.Flow
 	missedEvents bool
@@ -149,10 +151,9 @@ func (r *recorder) watchNewFlows(ctx context.Context) {
 	}
 }
 
-// readTraffic lists the connections of all nodes and merges them into the links. Failures are reported in the result
-// instead of as an error, so that a missing permission is not retried every second.
+// readTraffic lists the connections of all nodes and merges them into r.links. It reports failures in
+// traffic.incompleteReason. A returned error, such as a missing permission, would be retried every second.
 func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
-	// Take the connections that watchNewFlows has collected since the last call.
 	r.mu.Lock()
 	newFlows := r.newFlows
 	missed := r.missedEvents
@@ -225,7 +226,7 @@ func (r *recorder) readTraffic(ctx context.Context) (traffic, error) {
 func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	for key, l := range counter.currentLinks {
 		l.seenAt, l.deniedAt = now, now
-		// Without new denials, keep the time of the last denial and the result of the last recheck.
+		// If no more packets were denied since the previous listing, carry over the link's denial state.
 		if old := r.links[key]; old != nil && l.deniedPackets <= old.deniedPackets {
 			l.deniedAt = old.deniedAt
 			l.recheckedAt = old.recheckedAt
@@ -237,19 +238,19 @@ func (r *recorder) mergeLinks(counter *linkCounter, now time.Time) {
 	for _, old := range newestFirst {
 		expired := now.Sub(old.seenAt) >= linkTTL
 		if counter.currentLinks[old.linkKey] == nil && !expired && len(counter.currentLinks) < MaxLinks {
-			old.connectionCount = old.unansweredCount // none is open any more, but keep showing the unanswered ones as failures
+			old.connectionCount = old.unansweredCount // the connections are closed now; keep only the failed ones
 			counter.currentLinks[old.linkKey] = old
 		}
 	}
 	r.links = counter.currentLinks
 }
 
-// recheckDenials checks whether NetworkPolicies now allow the links that have had no new denials. Each call handles
-// only a few links, starting with the least recently checked.
+// recheckDenials finds out whether NetworkPolicies have been changed to allow links that they denied earlier. Each call
+// evaluates only a few links, starting with the least recently checked.
 func (r *recorder) recheckDenials(ctx context.Context, now time.Time) {
 	const maxRechecks = 4
 
-	// Skip links that are not denied, were denied again in this listing, or have no pod left to explain them from.
+	// Skip links that are not denied, that were denied again just now, or whose client workload has no pod left.
 	due := slices.DeleteFunc(slices.Collect(maps.Values(r.links)),
 		func(l *link) bool {
 			return l.deniedPackets == 0 || l.isAllowedNow || l.deniedAt == now || l.sampleSource == ""
@@ -300,7 +301,8 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		key = c.denialTarget(f)
 		addr = f.Backend
 	} else if f.State == "syn sent" && f.Event == "" {
-		// A flow without an Event comes from a listing. Its handshake is unanswered if the previous listing had it too.
+		// The flow comes from a listing, since it has no Event. If the previous listing also had this connection in the state
+		// "syn sent", its SYN is unanswered.
 		handshake := handshakeKey{f.Client, f.Frontend}
 		unanswered = c.pendingHandshakes[handshake]
 		if len(c.openHandshakes) < maxFlowsBetweenListings {
@@ -314,7 +316,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	fails := denied || unanswered
 	if l == nil {
 		n := len(c.currentLinks)
-		full := (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5 // failing links get a fifth more room
+		full := (n >= MaxLinks && !fails) || n >= MaxLinks+MaxLinks/5
 		if full {
 			c.missedConnections = true
 			return
@@ -323,8 +325,8 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 		c.currentLinks[key] = l
 	}
 
-	// Prefer a failing connection as the sample. Among equals, take the smallest origin, so that the order of the
-	// listing does not matter.
+	// Each link keeps one sample connection, which the page explains on a click. Prefer a failing connection. Break ties
+	// by the source's name, so that the order of the listing does not matter.
 	firstFailure := fails && !l.isFailing()
 	sortsFirst := fails == l.isFailing() && from.explainFrom < l.sampleSource
 	if l.sampleSource == "" || firstFailure || sortsFirst {
@@ -339,7 +341,7 @@ func (c *linkCounter) countFlow(f flows.Flow) {
 	case unanswered:
 		l.connectionCount++
 		l.unansweredCount++
-	case f.Event == "": // a connection from the watch only creates the link; it may be closed by now
+	case f.Event == "": // count listed connections only: one from the watch may be closed by now
 		l.connectionCount++
 	}
 }

@@ -17,7 +17,8 @@ const (
 	Audited = "audited" // would be denied, but passed because policies are in audit mode
 )
 
-// FromDenial returns a denial as a Flow. The kernel keeps neither the client's port nor the address before translation.
+// FromDenial converts a NetworkPolicy denial to a Flow. The Flow lacks the client's port and the Service address,
+// because the kernel does not record them for denied packets.
 func FromDenial(d netpol.Denial, mode netpol.Mode) Flow {
 	f := Flow{
 		Node:       d.Node,

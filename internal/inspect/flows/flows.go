@@ -27,9 +27,10 @@ type ConntrackEntry struct {
 	State      string
 	TTLSeconds int
 	Closed     bool // closed by the client or the backend
-	DSR        bool // the node has direct server return for To
+	DSR        bool // the node uses direct server return for the destination To
 
-	// Service and Ending are set only in the state Ended, because another Service may have the address by now.
+	// Service and Ending are set only if State is Ended. The Service is stored by name, because its address may belong to
+	// another Service by now.
 	Service model.ServiceName
 	Ending  model.ScheduledClose
 }
@@ -45,7 +46,7 @@ type Flow struct {
 	Client      netip.AddrPort `json:"client"`
 	ClientPod   string         `json:"clientPod,omitempty"` // namespace/name, if the client is a pod
 	Service     string         `json:"service"`
-	Kind        string         `json:"kind"` // kind of the frontend
+	Kind        string         `json:"kind"` // the type of the frontend, such as ClusterIP
 	Frontend    netip.AddrPort `json:"frontend"`
 	Backend     netip.AddrPort `json:"backend,omitzero"` // absent if the address is not translated
 	BackendPod  string         `json:"backendPod,omitempty"`
@@ -57,7 +58,7 @@ type Flow struct {
 
 	EndReason model.CloseReason `json:"endReason,omitempty"` // why minato has closed the connection, or is about to
 
-	Connection model.Connection `json:"-"` // only the fields that drain.Timers needs
+	Connection model.Connection `json:"-"` // for asking the node when it will close the connection
 
 	// These are set if NetworkPolicies deny the connection; see FromDenial.
 	Direction string   `json:"direction,omitempty"`
@@ -76,7 +77,7 @@ type Index struct {
 }
 
 type frontendKey struct {
-	addr     netip.AddrPort // unspecified for a NodePort
+	addr     netip.AddrPort // for a NodePort, the IP is 0.0.0.0 or ::
 	protocol model.Protocol
 }
 
@@ -85,7 +86,6 @@ type frontend struct {
 	model.Frontend
 }
 
-// backendChoiceKey holds the inputs of a backend selection.
 type backendChoiceKey struct {
 	service *model.Service
 	model.Frontend
@@ -101,8 +101,8 @@ type backendChoice struct {
 	sourceRanges []netip.Prefix // allowed client ranges; empty allows everyone
 }
 
-// NewIndex indexes the Services of a snapshot. If only is not the zero name, it indexes only that Service. The Services
-// in nodeLocal are answered by the node itself. pods maps addresses to "namespace/name", to name the clients.
+// NewIndex indexes the Services of a snapshot, or just the Service named by only if that is set. nodeLocal holds the
+// Services that each node serves locally. pods maps client IPs to "namespace/name".
 func NewIndex(s *model.Snapshot, only model.ServiceName, nodeLocal map[model.ServiceName]bool,
 	pods map[netip.Addr]string) *Index {
 	x := &Index{
@@ -139,7 +139,7 @@ func (x *Index) Lookup(n *model.Node, entry ConntrackEntry) (flow Flow, ok bool)
 			wildcard = netip.IPv6Unspecified()
 		}
 		f, ok = x.frontends[frontendKey{netip.AddrPortFrom(wildcard, entry.To.Port()), entry.Protocol}]
-		// Another Service's frontend may take precedence at this address, even if that Service is not indexed.
+		// Another Service may use this node IP and port directly, which takes precedence over the NodePort.
 		ok = ok && !f.service.IsNodePortShadowed(entry.To, entry.Protocol)
 	}
 
@@ -242,7 +242,7 @@ func chooseBackends(f frontend, n *model.Node, scope model.Scope) *backendChoice
 	}
 
 	for _, l := range sel.Excluded {
-		// A duplicate has the address of another backend, so it says nothing about that address.
+		// Skip duplicates: another backend has the same address, and that backend may well be in use.
 		if l.Reason != model.Duplicate {
 			c.excluded[l.Backend.Addr] = l.Reason
 		}

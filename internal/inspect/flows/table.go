@@ -22,16 +22,16 @@ var headerRow = row{
 	reason: "REASON",
 }
 
-// watchColumnWidths are the initial widths for a watch, whose rows are not known in advance. They fit IPv4 addresses
-// and pods of Deployments with short names.
+// watchColumnWidths are the initial column widths when watching, where the rows cannot be measured in advance. They fit
+// IPv4 addresses and short pod names.
 var watchColumnWidths = [numColumns]int{8, 5, 46, 36, 46, 11, 6}
 
 // maxBufferedRows is how many rows a TableWriter buffers to measure the columns before it starts printing. A list may
 // have hundreds of thousands of rows.
 const maxBufferedRows = 256
 
-// TableWriter prints flows as a table. In a list, it holds back the first rows to find the widths of the columns. In a
-// watch, it prints each row at once, and a wider cell widens its column from there on. Only one goroutine may use it.
+// TableWriter prints flows as a table. When listing, it buffers the first rows to measure the columns. When watching,
+// it prints each row at once and widens the columns as needed. It is not safe for concurrent use.
 type TableWriter struct {
 	w             io.Writer
 	isWatch       bool

@@ -23,7 +23,7 @@ import (
 // Command is a command to run in a container of a pod.
 type Command struct {
 	API  kubernetes.Interface
-	REST *rest.Config // the configuration behind API
+	REST *rest.Config // the configuration from which API was created
 
 	Namespace, Pod, Container string
 	Argv                      []string
@@ -70,7 +70,7 @@ func (c Command) withExecutor(ctx context.Context, stdin bool, run func(remoteco
 		return err
 	}
 	if errors.As(err, new(processError)) || errors.As(err, new(exec.CodeExitError)) {
-		return err // the command did run
+		return err // the command ran and failed, so do not run it again
 	}
 
 	e, err = remotecommand.NewSPDYExecutor(c.REST, http.MethodPost, url)

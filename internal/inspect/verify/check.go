@@ -18,20 +18,21 @@ type check struct {
 	pod    string // the pod that runs the probe; empty for a client outside the cluster
 	probe  probe.Probe
 	expectation
-	outcomeDetail string // describes the latest outcome
+	outcomeDetail string // the error or the wrong answer of the latest attempt
 }
 
 // expectation describes the result that kube-proxy or CoreDNS would produce for a probe.
 type expectation struct {
 	answers            []string  // the exact set of answers expected
-	wantsSingleAnswer  bool      // expect exactly one of answers, rather than all
+	wantsSingleAnswer  bool      // expect the same one of answers for every connection
 	acceptedFailures   []Outcome // if set, expect one of these failures instead of an answer
 	source             sourceRule
 	inconclusiveReason string // if set, any result is acceptable, for this reason
-	// baseline is the same connection without a Service. If the baseline also fails, or its source is also changed by NAT,
-	// the Service proxy is not to blame.
+	// baseline probes the same endpoint directly, without a Service. A failure or a changed source IP that also occurs in
+	// the baseline is not the Service proxy's fault.
 	baseline *check
-	// mayLackRoute is true for a made-up address, to which a node without a default route has no route.
+	// mayLackRoute is true if a node probes a made-up address. The probe is then inconclusive if the address is
+	// unreachable, because the node may have no default route.
 	mayLackRoute bool
 	// isDSR marks the direct server return probe. It is skipped rather than failed, because a healthy cluster need not
 	// support DSR.
@@ -45,8 +46,8 @@ const (
 	sourceRuleAny sourceRule = iota
 	sourceRulePreserved
 	sourceRuleMasqueraded
-	// sourceRuleVariable means that the source depends on the path that a connection happens to take. It is not
-	// classified, so that reports stay comparable.
+	// sourceRuleVariable means that the source IP can differ from one connection to the next. The report leaves
+	// Result.Source empty, so that two runs can be compared.
 	sourceRuleVariable
 )
 
@@ -99,7 +100,7 @@ func (c *check) buildResult() Result {
 // evaluate compares the latest attempt with the expectation, and returns a verdict and its reason.
 func (c *check) evaluate() (Verdict, string) {
 	lost := c.Outcome == TimedOut || c.Outcome == Refused || c.Outcome == Unreachable
-	// The same connection without a Service has failed too, and a firewall may explain that.
+	// The direct connection to the endpoint failed too, possibly because of a firewall.
 	baselineBlocked := c.baseline != nil && c.baseline.inconclusiveReason != "" && c.baseline.Outcome != Answered
 
 	switch {
@@ -125,22 +126,26 @@ func (c *check) evaluate() (Verdict, string) {
 	return c.evaluateSource()
 }
 
-// evaluateSource checks the source address that the backend saw against the expected rule.
 func (c *check) evaluateSource() (Verdict, string) {
-	switch {
-	case c.source == sourceRuleMasqueraded && c.Source == SourceClient:
+	sawClient := c.Source == SourceClient
+	if c.source == sourceRuleMasqueraded && sawClient {
 		return Failed, "the backend saw the client's address; expected that of a node"
-	case c.source != sourceRulePreserved || c.Source == SourceClient:
-		// The source need not be preserved, or it was.
-	case c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress:
-		// The backend sees the same source without a Service, so the NAT is not the Service proxy's.
-	case c.pod == "" && c.Source == SourceOther && (c.baseline == nil || c.baseline.Outcome != Answered):
-		// The client is outside the cluster, and there is no baseline to rule out NAT by a router.
-		return Inconclusive, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
-	default:
-		return Failed, "the backend saw " + c.SourceAddress + "; expected the client's address"
 	}
-	return Passed, ""
+	if c.source != sourceRulePreserved || sawClient {
+		return Passed, ""
+	}
+
+	// The source IP has changed. If a direct connection shows the same IP, the Service proxy did not change it.
+	if c.baseline != nil && c.baseline.SourceAddress == c.SourceAddress {
+		return Passed, ""
+	}
+
+	// For a client outside the cluster, only a working direct connection can rule out NAT by a router.
+	baselineAnswered := c.baseline != nil && c.baseline.Outcome == Answered
+	if c.pod == "" && c.Source == SourceOther && !baselineAnswered {
+		return Inconclusive, "the backend saw " + c.SourceAddress + ", which may be a router's address or a node's"
+	}
+	return Failed, "the backend saw " + c.SourceAddress + "; expected the client's address"
 }
 
 // splitByPhase separates the checks that must run first: the baselines, and those that expect a backend to answer. Once
@@ -157,7 +162,8 @@ func splitByPhase(checks []*check) (first, later []*check) {
 	return first, later
 }
 
-// probeTimeout allows for one SYN retransmission, which is needed to see a rejection on the client's own node.
+// probeTimeout allows for one SYN retransmission. If the client's own node rejects a connection, the client notices
+// only when it retransmits.
 const probeTimeout = 2500 * time.Millisecond
 
 // runner repeats probes until they give the expected result.
@@ -172,7 +178,7 @@ type runner struct {
 
 // runUntilSettled runs the checks, and retries the failing ones until they pass or the settle timeout expires.
 func (r *runner) runUntilSettled(ctx context.Context, checks []*check) {
-	if !r.hasFailed { // on a broken cluster, wait out the timeout only once
+	if !r.hasFailed { // after a failure, keep the old deadline, so that the timeouts do not add up
 		r.retryDeadline = time.Now().Add(r.settleTimeout)
 	}
 	defer func() {
@@ -184,7 +190,7 @@ func (r *runner) runUntilSettled(ctx context.Context, checks []*check) {
 	logged := false
 	for len(pending) > 0 {
 		r.runOnce(ctx, pending)
-		// Look at all checks again, because a verdict can change with the result of its baseline.
+		// Re-evaluate all checks, not only the retried ones: a check's verdict also depends on its baseline probe.
 		pending = slices.DeleteFunc(slices.Clone(checks), func(c *check) bool { return !r.shouldRetry(c) })
 		if len(pending) == 0 {
 			return

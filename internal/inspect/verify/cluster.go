@@ -20,10 +20,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// This file reads the cluster facts that planning the probes depends on.
-
 const (
-	// MaxNodes limits the number of nodes in one run. Each takes three pods and four node ports.
+	// MaxNodes limits the number of nodes in one run, because each node needs three pods and four node ports.
 	MaxNodes = 16
 
 	// Nodes are chosen from the first pages of the list, so that a large cluster costs no more than a small one.
@@ -60,11 +58,12 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 
 		options.Continue = list.Continue
 		for _, n := range list.Items {
-			switch {
-			case len(chosen) == 2 || unusableReason(&n) != "" || slices.Contains(names, n.Name): // skip the node
-			case n.Spec.Unschedulable || len(n.Spec.Taints) > 0:
+			if len(chosen) == 2 || unusableReason(&n) != "" || slices.Contains(names, n.Name) {
+				continue
+			}
+			if n.Spec.Unschedulable || len(n.Spec.Taints) > 0 {
 				tainted = append(tainted, n)
-			default:
+			} else {
 				chosen = append(chosen, n)
 			}
 		}
@@ -74,7 +73,6 @@ func chooseNodes(ctx context.Context, api kubernetes.Interface, names []string) 
 		}
 	}
 
-	// If there are too few untainted nodes, fill up with tainted ones.
 	needed := max(2-len(chosen), 0)
 	chosen = append(chosen, tainted[:min(len(tainted), needed)]...)
 	if len(chosen) == 0 {
@@ -103,7 +101,7 @@ func unusableReason(n *corev1.Node) string {
 // image is the image of the probe pods, with its pull Secrets.
 type image struct {
 	name      string
-	namespace string // where the agent and the Secrets are; empty if no agent uses the image
+	namespace string // the namespace of the pull Secrets; empty if no minato workload uses the image
 	secrets   []corev1.LocalObjectReference
 }
 
@@ -117,15 +115,15 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 		return image{}, fmt.Errorf("look for the agent's image: %w; name it with --image", err)
 	}
 
-	// Anyone can create a DaemonSet with this name. The image will run in the host network, so trust only a DaemonSet that
-	// is already allowed to run there.
+	// Any user can create a DaemonSet named minato-agent, and its image will run in hostNetwork pods. So trust a DaemonSet
+	// only if its namespace already has such pods.
 	agents := slices.DeleteFunc(list.Items, func(d appsv1.DaemonSet) bool {
 		pod := d.Spec.Template.Spec
 		switch {
 		case !pod.HostNetwork, given != "" && pod.Containers[0].Image != given:
 			return true
 		case given != "" && (d.Namespace == metav1.NamespaceSystem || d.Namespace == kube.InstallNamespace):
-			// The user has named this image. Keep the DaemonSet even if it is stopped, because it has the pull Secrets.
+			// The user chose this image. Accept the DaemonSet even without pods, to copy its pull Secrets.
 			return false
 		}
 		admitted, listErr := kube.HasHostNetworkPod(ctx, api, d.Namespace)
@@ -150,8 +148,8 @@ func findImage(ctx context.Context, api kubernetes.Interface, given string) (ima
 	return image{name: pod.Containers[0].Image, namespace: agents[0].Namespace, secrets: pod.ImagePullSecrets}, nil
 }
 
-// findDNSImage returns the given image or, if given is empty, the image of minato-dns. That Deployment is trusted
-// because only administrators can create it in kube-system.
+// findDNSImage is the fallback for clusters without agents. It returns the given image or, if given is empty, the image
+// of minato-dns. That Deployment is trusted because only administrators can create it in kube-system.
 func findDNSImage(ctx context.Context, api kubernetes.Interface, given string) (image, error) {
 	d, err := api.AppsV1().Deployments(metav1.NamespaceSystem).Get(ctx, "minato-dns", metav1.GetOptions{})
 	if err == nil {
@@ -256,7 +254,7 @@ func (p proxySettings) servesNodePorts(a netip.Addr) bool {
 	return len(ranges) == 0 || slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(a) })
 }
 
-// loadBalancerSkipReason returns why no real load balancers should be created, or "" if they should.
+// loadBalancerSkipReason returns why the run must not request load balancers from the cluster, or "" if it may.
 func loadBalancerSkipReason(ctx context.Context, api kubernetes.Interface, cfg Config, nodes []corev1.Node) string {
 	const hint = "; ask for them with --load-balancers=yes"
 	switch {
@@ -277,7 +275,8 @@ func loadBalancerSkipReason(ctx context.Context, api kubernetes.Interface, cfg C
 	return ""
 }
 
-// isCloudNode reports whether a cloud provider manages the node. k3s and kind set a provider ID too, but cost nothing.
+// isCloudNode reports whether a cloud provider manages the node. k3s and kind also set a provider ID, but are not
+// clouds.
 func isCloudNode(n corev1.Node) bool {
 	id := n.Spec.ProviderID
 	return id != "" && !strings.HasPrefix(id, "k3s:") && !strings.HasPrefix(id, "kind:")

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// ProbeDNS runs only the DNS probes, against server instead of the DNS Service. The results are named as in Probe, so
-// they can be compared.
+// ProbeDNS runs only the DNS probes, against server instead of the DNS Service. Each result has the same From and To as
+// in a full run, so the two reports can be passed to Compare.
 func (s *Session) ProbeDNS(ctx context.Context, server netip.Addr) (Report, error) {
 	if err := s.waitForPods(ctx, afterStartup); err != nil {
 		return Report{}, err

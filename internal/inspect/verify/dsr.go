@@ -11,12 +11,13 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// maxDSRAttempts limits the retries of the DSR probe. It gives the nodes time to program a new Service, without using
-// up Config.SettleTimeout on a cluster that falls back from DSR.
+// maxDSRAttempts limits the attempts at the direct server return probe. A few attempts let the nodes program the new
+// Service. More would only waste time on a cluster where DSR is unavailable.
 const maxDSRAttempts = 4
 
-// createDSRService creates a load balancer with direct server return, but only after minato has assigned addresses to
-// the other load balancers. That way it never costs money, and never takes an address that they need.
+// createDSRService creates a LoadBalancer Service with direct server return. It does so only if minato has already
+// assigned addresses to the other LoadBalancer Services. So no cloud charges for it, and it cannot take an address that
+// they need.
 func (s *Session) createDSRService(ctx context.Context) error {
 	l := &s.layout
 	local := l.services[localBalancerService]
@@ -62,7 +63,6 @@ func (p *planner) addDSRCheck() {
 	c.probe.Count = balancingConnections
 }
 
-// dsrFailureReason explains why the direct server return probe did not pass.
 func dsrFailureReason(r Result) string {
 	switch r.Outcome {
 	case WrongAnswer:

@@ -29,7 +29,6 @@ func (s *Session) runProbes(ctx context.Context, pod string, q probe.Request) ([
 	return probe.Observe(ctx, dial, q.Probes, q.Timeout), nil
 }
 
-// execProbeClient runs the probe client in a pod, and returns its response.
 func (s *Session) execProbeClient(ctx context.Context, pod string, q probe.Request) (r probe.Response, err error) {
 	ctx, cancel := context.WithTimeout(ctx, execTimeout)
 	defer cancel()

@@ -17,11 +17,11 @@ type layout struct {
 	proxy              proxySettings
 	nodes              []*testNode
 	services           map[string]*corev1.Service
-	skipReasons        map[string]string // by name, why a pod or Service was not created or was downgraded
-	balancersRequired  bool              // a load balancer without an address is a failure
+	skipReasons        map[string]string // by pod or Service name, why it could not be created as planned
+	balancersRequired  bool              // if true, a LoadBalancer Service without an address fails its probes
 	ingressClass       string
 	ingressAddresses   []string
-	podsJustChecked    bool // waitForPods has just run at startup, so Probe need not call it again
+	podsJustChecked    bool // the pods were found ready at startup, so the first Probe need not wait for them
 }
 
 // testNode is a node under test and its three probe pods. Each pod is the only endpoint of some Services.
@@ -46,9 +46,9 @@ const (
 	clusterPolicyService = "cluster"  // both traffic policies are Cluster
 	externalLocalService = "local"    // externalTrafficPolicy Local
 	internalLocalService = "internal" // internalTrafficPolicy Local
-	externalIPService    = "external" // with externalIPs
-	hairpinService       = "self"     // selects the client pod
-	hostNetworkService   = "hosted"   // selects the hostNetwork pod
+	externalIPService    = "external"
+	hairpinService       = "self" // selects the client pod
+	hostNetworkService   = "hosted"
 )
 
 // The objects that all nodes share.
@@ -61,8 +61,8 @@ const (
 	balancerService      = "balancer"
 	localBalancerService = "balancer-local"
 	dsrService           = "balancer-direct"
-	// hostPortService reserves a UDP node port, and the hostNetwork pods listen on the same TCP port. No other Service can
-	// be assigned that number, and firewalls leave the node port range open.
+	// hostPortService reserves a port for the hostNetwork pods: it takes a UDP node port, and they listen on the TCP port
+	// of that number. No other Service can get the number, and firewalls leave the node port range open.
 	hostPortService = "host-port"
 	ingressName     = "ingress"
 )
@@ -77,13 +77,13 @@ func (l *layout) nodeNames() (names []string) {
 	return names
 }
 
-// nodeAndNeighbor returns node and the next node in the ring, or only node if there is no other. A client on node probes
-// the endpoints on these nodes.
+// nodeAndNeighbor returns node and the node after it in l.nodes, wrapping around at the end. A client on node probes
+// the endpoints on these two nodes. In a single-node run, the result has only node.
 func (l *layout) nodeAndNeighbor(node *testNode) []*testNode {
 	return slices.Compact([]*testNode{node, l.nodes[(node.index+1)%len(l.nodes)]})
 }
 
-// sharedEndpoints returns the IPs of the two pods behind the shared Services, by pod name.
+// sharedEndpoints returns, by pod name, the IPs of the two pods that back the Services with two endpoints.
 func (l *layout) sharedEndpoints() map[string][]netip.Addr {
 	a := l.nodes[0]
 	b := l.nodes[1%len(l.nodes)]
@@ -122,7 +122,7 @@ func (l *layout) nodePortAddrs(node *testNode, f family) []netip.Addr {
 	return slices.DeleteFunc(addrs, func(a netip.Addr) bool { return familyOf(a) != f || !l.proxy.servesNodePorts(a) })
 }
 
-// classifySource determines who owns the source address that a backend saw.
+// classifySource reports whether the source IP that a backend saw is the client's, a node's, or neither.
 func (l *layout) classifySource(o probe.Observation) Source {
 	inStatus := func(n *testNode) bool { return slices.Contains(n.statusAddrs, o.Source) }
 	onInterface := func(n *testNode) bool {
@@ -140,7 +140,6 @@ func (l *layout) classifySource(o probe.Observation) Source {
 	return SourceOther
 }
 
-// family is an IP family.
 type family string
 
 const (

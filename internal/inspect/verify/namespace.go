@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	resourceName     = "minato-verify"    // names the Lease and the ServiceAccount; prefixes namespace names
-	verifyLabel      = "minato.io/verify" // "true" on namespaces; the pod's name on pods
+	resourceName     = "minato-verify"    // name of the Lease and the ServiceAccount, and prefix of the namespace
+	verifyLabel      = "minato.io/verify" // its value is "true" on a namespace, and the pod's name on a pod
 	podSecurityLabel = "pod-security.kubernetes.io/enforce"
 
 	// Each run renews a Lease in its namespace. Another run deletes the namespace if the Lease does not change within
@@ -42,7 +42,12 @@ type namespace struct {
 }
 
 func newNamespace(api kubernetes.Interface, logf func(string, ...any)) *namespace {
-	return &namespace{api: api, name: resourceName + "-" + rand.String(5), logf: logf, abandonedNamespaces: make(chan []string, 1)}
+	return &namespace{
+		api:                 api,
+		name:                resourceName + "-" + rand.String(5),
+		logf:                logf,
+		abandonedNamespaces: make(chan []string, 1),
+	}
 }
 
 // create creates the namespace and its Lease. In the background, it renews the Lease and cleans up after killed runs.
@@ -55,7 +60,7 @@ func (n *namespace) create(ctx context.Context) error {
 	}}
 
 	_, err := n.api.CoreV1().Namespaces().Create(background, object, metav1.CreateOptions{})
-	// The cluster may forbid the privileged label. Without it, only the hostNetwork probes may be lost.
+	// If the cluster forbids privileged namespaces, retry without the label. At worst, the hostNetwork probes are skipped.
 	if isRejected(err) {
 		delete(object.Labels, podSecurityLabel)
 		_, err = n.api.CoreV1().Namespaces().Create(background, object, metav1.CreateOptions{})
@@ -96,7 +101,8 @@ func (n *namespace) deleteAbandoned(ctx context.Context) (deleted []string) {
 		return nil // best effort; the next run tries again
 	}
 
-	// A live run keeps renewing its Lease. So record each Lease's version, wait, and delete where it has not changed.
+	// A run that is still alive keeps renewing its Lease. So a namespace is abandoned if its Lease does not change within
+	// leaseTimeout.
 	versions := map[string]string{}
 	for _, other := range list.Items {
 		if other.Name != n.name && other.DeletionTimestamp == nil && strings.HasPrefix(other.Name, resourceName+"-") {
@@ -138,7 +144,7 @@ func (n *namespace) startDeletion(ctx context.Context, name string) error {
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 		return err
 	}
-	// This only saves time: the namespace controller starts after five seconds, and would then wait for the pods.
+	// Delete the pods now to save time. The namespace controller would wait five seconds before it deletes them.
 	_ = n.api.CoreV1().Pods(name).DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{})
 	return nil
 }
@@ -152,7 +158,7 @@ func (n *namespace) deleteAndWait(ctx context.Context) error {
 		n.stop()
 		n.stop = nil
 	}()
-	// n.stop ends deleteAbandoned, whose result is awaited below. Call it on Ctrl-C, and when deleteTimeout expires.
+	// This function waits for deleteAbandoned below. Interrupt that on Ctrl-C, and when deleteTimeout expires.
 	defer context.AfterFunc(ctx, n.stop)()
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)

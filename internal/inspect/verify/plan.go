@@ -15,7 +15,7 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// The kinds of probes, which are the rows of the table.
+// The kinds of probes. Each is one row in the report's summary table.
 const (
 	kindBaseline     = "without a Service"
 	kindClusterIP    = "ClusterIP"
@@ -29,8 +29,8 @@ const (
 
 const (
 	tcp, udp = "tcp", "udp"
-	// balancingConnections is how many connections a probe opens to reach both of two backends. With a fair choice, it misses
-	// one of them only once in 2^31 runs.
+	// balancingConnections is how many connections a probe opens to test balancing over two backends. With random
+	// balancing, the chance that all go to the same backend is 1 in 2^31.
 	balancingConnections = 32
 	maxSecondaryAddrs    = 8 // per node, how many non-primary addresses get a NodePort probe
 )
@@ -69,7 +69,11 @@ func (p *planner) addCheck(kind, to, network string, t target, e expectation) *c
 		to += ", UDP"
 	}
 
-	c := &check{Result: Result{From: p.clientName, To: to + ", " + string(p.family), Kind: kind}, pod: p.pod, expectation: e}
+	c := &check{
+		Result:      Result{From: p.clientName, To: to + ", " + string(p.family), Kind: kind},
+		pod:         p.pod,
+		expectation: e,
+	}
 	for _, pod := range e.answers {
 		t.skipReason = cmp.Or(p.skipReasons[pod], t.skipReason)
 	}
@@ -86,8 +90,8 @@ func (p *planner) addCheck(kind, to, network string, t target, e expectation) *c
 	return c
 }
 
-// addrTarget returns the given port on the first address in the planner's IP family. owner is named in the skip reason
-// if there is no such address.
+// addrTarget returns a target with the given port and the first of addrs that is in the planner's IP family. If there
+// is none, the probe is skipped with a reason such as "the node has no IPv6 address", where owner is "the node".
 func (p *planner) addrTarget(addrs []netip.Addr, port int32, owner string) target {
 	a := p.family.firstAddr(addrs)
 	if !a.IsValid() {
@@ -96,7 +100,8 @@ func (p *planner) addrTarget(addrs []netip.Addr, port int32, owner string) targe
 	return target{host: a.String(), port: port}
 }
 
-// serviceTarget calls find with the named Service. It returns a skipped target if the cluster rejected the Service.
+// serviceTarget returns the target that find derives from the named Service. If that Service was not created, the
+// target has a skip reason instead.
 func (p *planner) serviceTarget(name string, find func(*corev1.Service) target) target {
 	if svc := p.services[name]; svc != nil {
 		return find(svc)
@@ -133,7 +138,7 @@ func (p *planner) loadBalancerTarget(name string) target {
 	})
 }
 
-// statusTarget returns the given port on an IP or host name from the status of a Service or Ingress.
+// statusTarget returns a target for hosts, which are the IPs or host names in the status of a Service or Ingress.
 func (p *planner) statusTarget(hosts []string, port int32, owner string) target {
 	if addrs := parseAddrs(hosts); len(addrs) > 0 || len(hosts) == 0 {
 		return p.addrTarget(addrs, port, owner)
@@ -175,7 +180,8 @@ func (p *planner) addNodePortChecks(
 func (p *planner) addLocalNodePortCheck(node *testNode, addrs []netip.Addr, endpointNode *testNode, e expectation) {
 	e.answers = []string{endpointNode.objectName(backendPod)}
 	description := fmt.Sprintf("NodePort at %s, policy Local, endpoint on %s", node.name, endpointNode.name)
-	p.addCheck(kindNodePort, description, tcp, p.nodePortTarget(endpointNode.objectName(externalLocalService), tcp, addrs), e)
+	p.addCheck(kindNodePort, description, tcp, p.nodePortTarget(endpointNode.objectName(externalLocalService), tcp, addrs),
+		e)
 }
 
 func (p *planner) addNoEndpointsNodePortCheck(node *testNode, addrs []netip.Addr) {
@@ -210,7 +216,7 @@ func (p *planner) addHealthChecks(node *testNode, addrs []netip.Addr) {
 			return p.addrTarget(addrs, svc.Spec.HealthCheckNodePort, "the node")
 		})
 		e := expectation{answers: []string{probe.StatusAnswer(status)}}
-		if p.pod == "" { // unlike a NodePort, this port has to pass the node's own firewall
+		if p.pod == "" { // from outside, a firewall can block this port even if NodePorts work
 			e.baseline = p.findCheck(kindBaseline, "node "+node.name)
 		}
 
@@ -264,7 +270,6 @@ func (p *planner) addBalancerAndIngressChecks(local expectation) {
 	}
 }
 
-// sharedPodNames returns the names of the endpoints of the shared Services.
 func (l *layout) sharedPodNames() []string { return slices.Sorted(maps.Keys(l.sharedEndpoints())) }
 
 func newSkippedCheck(from, to, kind, reason string) *check {

@@ -8,7 +8,7 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// queriesPerDNSProbe is the number of queries per DNS probe. Each uses a new socket, so they are spread over the DNS pods.
+// Each query of a DNS probe uses a new socket, so several queries are spread over the DNS pods.
 const queriesPerDNSProbe = 4
 
 // addDNSChecks adds the DNS probes. They always query the pods' name server, even from a node.
@@ -28,7 +28,7 @@ func (p *insidePlanner) addDNSChecks() {
 	for _, pod := range p.sharedPodNames() {
 		if a := p.family.firstAddr(p.sharedEndpoints()[pod]); a.IsValid() {
 			endpoints = append(endpoints, a.String())
-			if len(endpoints) == 1 { // one pod's name is enough
+			if len(endpoints) == 1 { // test the DNS name of the first pod only
 				p.addDNSQuery("name of a pod", udp, p.serviceFQDN(pod+"."+headlessService)+".", recordType, a.String())
 			}
 		}
@@ -41,13 +41,14 @@ func (p *insidePlanner) addDNSChecks() {
 		p.addDNSQuery("PTR", udp, reverse, dns.TypePTR, name)
 	}
 
-	// Query a name in another namespace. For a name in the pod's own namespace, CoreDNS's autopath would ask the upstream
-	// servers, which may have a wildcard record.
+	// Query a name that does not exist. It must be in another namespace: within the pod's own, CoreDNS's autopath would
+	// forward the query upstream, where a wildcard record could answer it.
 	unknown := "unknown.minato-verify.default.svc." + p.domain + "."
 	p.addDNSQuery("unknown name", udp, unknown, recordType, dns.RcodeToString[dns.RcodeNameError])
 }
 
-// addDNSQuery adds a probe that expects exactly the values in want. It fails at once if pods have no cluster DNS.
+// addDNSQuery adds a DNS probe that expects exactly the values in want. If the pods are not configured with a cluster
+// DNS, the probe is marked as failed without running.
 func (p *insidePlanner) addDNSQuery(what, network, name string, recordType uint16, want ...string) {
 	if network == tcp {
 		what += ", TCP"

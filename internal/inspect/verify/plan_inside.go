@@ -45,12 +45,12 @@ func planInside(l *layout) (checks []*check) {
 // insidePlanner plans the probes of a client inside the cluster: a pod, or a node itself.
 type insidePlanner struct {
 	planner
-	// the node on which the client runs
 	clientNode *testNode
 	isPod      bool
 }
 
-// planChecks plans all probes of the client. The baselines come first, because later probes refer to them.
+// planChecks plans all probes of the client. The direct connections without a Service come first, because later probes
+// use them as their baseline.
 func (p *insidePlanner) planChecks() []*check {
 	for _, endpointNode := range p.nodeAndNeighbor(p.clientNode) {
 		podTarget := p.addrTarget(endpointNode.backendIPs, podPort, "the pod")
@@ -78,15 +78,15 @@ func (p *insidePlanner) planChecks() []*check {
 		p.addHealthChecks(p.clientNode, homeAddrs)
 	}
 
-	// From inside the cluster, any source address is accepted for the real load balancer with policy Local.
+	// For the real load balancer with policy Local, expect an answer but do not check the source IP.
 	local := p.expectPolicyLocal(p.clientNode, p.balancerEndpointNode())
 	p.addBalancerAndIngressChecks(expectation{inconclusiveReason: local.inconclusiveReason})
 	p.addDNSChecks()
 	return p.checks
 }
 
-// preservedSourceRule returns the source rule for a connection that kube-proxy does not masquerade if it comes from a
-// pod.
+// preservedSourceRule returns the expected source IP for a connection that kube-proxy does not masquerade. The rule is
+// strict only for a pod, and only without --masquerade-all.
 func (p *insidePlanner) preservedSourceRule() sourceRule {
 	if p.isPod && !p.proxy.MasqueradeAll {
 		return sourceRulePreserved
@@ -94,8 +94,8 @@ func (p *insidePlanner) preservedSourceRule() sourceRule {
 	return sourceRuleAny
 }
 
-// masqueradedSourceRule returns the source rule for a connection that kube-proxy masquerades. For a node any source is
-// fine, because masquerading may yield its own address.
+// masqueradedSourceRule returns the expected source IP for a connection that kube-proxy masquerades. If the client is a
+// node, any source is accepted, because the masqueraded IP may be that node's own.
 func (p *insidePlanner) masqueradedSourceRule() sourceRule {
 	if p.isPod {
 		return sourceRuleMasqueraded
@@ -134,7 +134,8 @@ func (p *insidePlanner) addClusterIPChecks(endpointNode *testNode, toPod, toHost
 func (p *insidePlanner) addSharedClusterIPChecks() {
 	if p.isPod {
 		for _, network := range []string{tcp, udp} {
-			p.addCheck(kindClusterIP, "ClusterIP, the pod itself", network, p.clusterIPTarget(p.clientNode.objectName(hairpinService)),
+			p.addCheck(kindClusterIP, "ClusterIP, the pod itself", network,
+				p.clusterIPTarget(p.clientNode.objectName(hairpinService)),
 				expectAnswerFrom(p.clientNode, clientPod, sourceRuleMasqueraded))
 		}
 	}
@@ -152,8 +153,8 @@ func (p *insidePlanner) addSharedClusterIPChecks() {
 	}
 }
 
-// addExternalAddrChecks adds probes of the made-up LoadBalancer IPs and externalIPs. The client's own node translates
-// them, so the network needs no route to them.
+// addExternalAddrChecks adds probes of the LoadBalancer IPs and externalIPs that the run has made up. They need not be
+// routable, because the client's own node translates them to an endpoint.
 func (p *insidePlanner) addExternalAddrChecks(endpointNode *testNode, toPod *check) {
 	e := expectAnswerFrom(endpointNode, backendPod, p.masqueradedSourceRule())
 	e.mayLackRoute = !p.isPod
@@ -174,14 +175,14 @@ func (p *insidePlanner) addExternalAddrChecks(endpointNode *testNode, toPod *che
 		p.loadBalancerTarget(endpointNode.objectName(externalLocalService)), e)
 }
 
-// expectPolicyLocal returns the expectation for an external address on node with externalTrafficPolicy Local, when the
-// endpoint is on endpointNode. The policy is meant for external clients, so a node lets its own pods and processes
-// reach all endpoints.
+// expectPolicyLocal returns the expected result of connecting to a Service with externalTrafficPolicy Local through
+// node, when its only endpoint is on endpointNode. The policy applies to external clients only, so a node lets its own
+// pods and processes reach endpoints on any node.
 func (p *insidePlanner) expectPolicyLocal(node, endpointNode *testNode) expectation {
 	e := expectation{source: p.preservedSourceRule(), baseline: p.findCheck(kindBaseline, "pod on "+endpointNode.name)}
 	switch {
 	case node != p.clientNode && node == endpointNode:
-		return expectation{} // another node that has the endpoint must answer, with any source address
+		return expectation{} // the other node has a local endpoint, so expect an answer with any source IP
 	case node != p.clientNode && p.isPod:
 		return expectation{inconclusiveReason: "depends on whether the pod network masquerades connections to nodes"}
 	case node != p.clientNode:

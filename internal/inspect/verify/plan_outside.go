@@ -28,8 +28,8 @@ func (s *Session) findOutsideAccess(ctx context.Context) outsideAccess {
 	for _, f := range l.ipFamilies() {
 		for _, node := range l.nodes {
 			for _, a := range l.nodePortAddrs(node, f) {
-				// With a custom dialer, every address must be reachable. Other addresses are probed until they have answered once,
-				// so that a later outage is reported as a failure rather than skipped.
+				// With Config.DialExternal, assume that every address is reachable. An address that has answered once is not tested
+				// again, so that a later outage fails its probes instead of skipping them.
 				s.reachedNodeAddrs[a] = s.reachedNodeAddrs[a] || s.cfg.DialExternal != nil
 				if !s.reachedNodeAddrs[a] {
 					p := planner{layout: l, family: f}
@@ -68,7 +68,6 @@ func (l *layout) outsideSkipReason() string {
 	return ""
 }
 
-// planOutside plans the probes from outside the cluster.
 func planOutside(l *layout, access outsideAccess) (checks []*check) {
 	if access.skipReason != "" {
 		return []*check{newSkippedCheck(fromOutside, "everything", "", access.skipReason)}
@@ -76,7 +75,7 @@ func planOutside(l *layout, access outsideAccess) (checks []*check) {
 
 	for _, f := range l.ipFamilies() {
 		p := planner{layout: l, family: f, clientName: fromOutside}
-		// Add the baselines of all reachable nodes first, because each node's checks also use the next node's baseline.
+		// Add the direct connections to all nodes first, because the probes of one node use its neighbor's as a baseline.
 		addrsByNode := map[*testNode][]netip.Addr{}
 		for _, node := range l.nodes {
 			addrs := slices.DeleteFunc(l.nodePortAddrs(node, f), func(a netip.Addr) bool { return !access.reachable[a] })
@@ -126,7 +125,7 @@ func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
 	p.addNoEndpointsNodePortCheck(node, addrs)
 	p.addHealthChecks(node, addrs)
 
-	// The extra addresses from the Config must answer. The node's other secondary addresses may or may not.
+	// NodePorts must work on Config.ExtraNodeAddresses. On other secondary addresses, any result is accepted.
 	for _, a := range node.extraAddrs {
 		if familyOf(a) == p.family {
 			p.addSecondaryAddrCheck(node, a, "")
@@ -140,11 +139,14 @@ func (p *planner) addOutsideNodeChecks(node *testNode, addrs []netip.Addr) {
 	}
 }
 
-// expectLocalBalancer returns the expectation for a real load balancer with externalTrafficPolicy Local. Cloud load
-// balancers may be proxies, so only one with an address from a pool must preserve the source.
+// expectLocalBalancer returns the expectation for a real load balancer with externalTrafficPolicy Local. The client IP
+// must be preserved, unless the user asked for load balancers explicitly: those may be cloud proxies.
 func (p *planner) expectLocalBalancer() expectation {
 	if p.balancersRequired {
 		return expectation{}
 	}
-	return expectation{source: sourceRulePreserved, baseline: p.findCheck(kindBaseline, "node "+p.balancerEndpointNode().name)}
+	return expectation{
+		source:   sourceRulePreserved,
+		baseline: p.findCheck(kindBaseline, "node "+p.balancerEndpointNode().name),
+	}
 }

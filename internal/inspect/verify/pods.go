@@ -22,7 +22,7 @@ import (
 
 const (
 	agentBinary = "/minato-agent"
-	// podLifetime makes the pods of a killed run terminate even if no later run cleans up.
+	// podLifetime limits how long the probe pods run if the command is killed before it deletes them.
 	podLifetime     = 24 * time.Hour
 	podStartTimeout = 2 * time.Minute
 	// warningGracePeriod is how long warning Events for a starting pod are tolerated, because some are transient, such as
@@ -75,7 +75,7 @@ func (s *Session) createPods(ctx context.Context, img image) error {
 	l := &s.layout
 	core := s.api.CoreV1()
 
-	// The default ServiceAccount of a new namespace appears only after a delay.
+	// Create a ServiceAccount, because the default one appears in a new namespace only after a delay.
 	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: resourceName}}
 	if _, err := core.ServiceAccounts(l.namespace).Create(ctx, account, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create a service account: %w", err)
@@ -139,7 +139,7 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 			return err
 		}
 		if waiting == nil {
-			// The pods are ready. Reading their networks uses exec, which gets only three attempts during startup.
+			// The pods are ready, so exec into them to read their addresses. During startup, give up after three attempts.
 			waiting = s.readNetworks(ctx)
 			networkReads++
 		}
@@ -154,8 +154,9 @@ func (s *Session) waitForPods(ctx context.Context, phase runPhase) error {
 	}
 }
 
-// readPods reads the pods' IPs into the layout. waiting describes a temporary condition, such as a pod that is not
-// ready yet. err means that further waiting is pointless. waited is how long the caller has waited so far.
+// readPods reads the pods' IPs into the layout. waited is how long the caller has been waiting for the pods.
+//
+// The result waiting is a temporary problem, such as a pod that is not ready yet, whereas err is a permanent one.
 func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Duration) (waiting, err error) {
 	starting := phase == duringStartup
 	l := &s.layout
@@ -194,7 +195,8 @@ func (s *Session) readPods(ctx context.Context, phase runPhase, waited time.Dura
 				continue
 			}
 
-			// A stuck pod is fatal during startup. Later its node may be restarting, so only a failed pod is fatal.
+			// During startup, give up on any stuck pod. Afterwards its node may just be restarting, so give up only on a pod in
+			// phase Failed.
 			why := stuckReason(pod)
 			if why == "" && starting && waited > warningGracePeriod {
 				why = s.lastWarning(ctx, pod)

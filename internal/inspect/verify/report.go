@@ -41,8 +41,8 @@ const (
 type Outcome string
 
 const (
-	Answered    Outcome = "answered"     // by the right backend, or with the right records or status
-	WrongAnswer Outcome = "wrong answer" // by another backend, or with other records or another status
+	Answered    Outcome = "answered"     // the expected backend, DNS records or HTTP status came back
+	WrongAnswer Outcome = "wrong answer" // another backend, other records or another status came back
 	Refused     Outcome = "refused"
 	TimedOut    Outcome = "timed out"
 	Unreachable Outcome = "unreachable" // there is no route
@@ -99,8 +99,8 @@ func (d Difference) IsRegression() bool {
 		(d.After.Verdict == Failed || (d.Before.Outcome == Answered && d.After.Outcome != Answered))
 }
 
-// Compare returns the probes that ran in before and whose outcome or source differs in after. A probe that is missing
-// from after counts as skipped.
+// Compare returns the probes whose outcome or source differs between two reports. It ignores probes that were skipped
+// in the first report. A probe that is missing from the second report counts as skipped there.
 func Compare(before, after Report) (differences []Difference) {
 	afterByName := map[[2]string]Result{}
 	for _, r := range after.Results {

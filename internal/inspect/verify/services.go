@@ -21,20 +21,20 @@ import (
 const (
 	podPort             = 8080
 	sharedEndpointLabel = "minato.io/verify-shared"
-	// fakeLoadBalancerClass is a loadBalancerClass that no controller implements, so Services with it cost nothing. The run writes
-	// their status addresses itself, and the proxies treat those like any other.
+	// fakeLoadBalancerClass is a loadBalancerClass that no controller implements, so no cloud charges for its Services.
+	// The run writes made-up addresses into their status, and the Service proxies program those like real ones.
 	fakeLoadBalancerClass = "minato.io/verify"
 
 	optionalAddressTimeout = 10 * time.Second
 	requiredAddressTimeout = 3 * time.Minute // clouds are slow, and ingress-nginx writes the status once a minute
 )
 
-// addrAllocator hands out addresses from the documentation ranges. They are not routed on the internet, so a Service
-// that claims one steals nobody's traffic. Each run uses a random first address and port, to avoid collisions with
-// concurrent runs.
+// addrAllocator hands out made-up addresses from the ranges reserved for documentation. These are not routed on the
+// internet, so a Service that uses one intercepts no real traffic. Each run starts at a random address, to avoid
+// collisions with concurrent runs.
 type addrAllocator struct {
 	lastByte  byte
-	nodeAddrs []netip.Addr // node addresses; some labs use the documentation ranges
+	nodeAddrs []netip.Addr // never handed out; some labs put their nodes in these ranges
 }
 
 // allocate returns the next free address of each family, from 203.0.113.0/24 and 2001:db8:6d69:6e61::/64. Both
@@ -142,8 +142,8 @@ func (s *Session) createNodeServices(ctx context.Context, node *testNode, port i
 	return nil
 }
 
-// createFakeLoadBalancer creates a LoadBalancer Service of fakeLoadBalancerClass and writes addrs into its status. If the cluster
-// rejects it, it creates a NodePort Service instead.
+// createFakeLoadBalancer creates a LoadBalancer Service of fakeLoadBalancerClass and writes addrs into its status. If
+// the cluster rejects it, it creates a NodePort Service instead.
 func (s *Session) createFakeLoadBalancer(ctx context.Context, svc *corev1.Service, addrs []string) error {
 	api := s.api.CoreV1().Services(s.layout.namespace)
 	svc.Spec.LoadBalancerClass = new(fakeLoadBalancerClass)
@@ -176,8 +176,9 @@ func (s *Session) createFakeLoadBalancer(ctx context.Context, svc *corev1.Servic
 	return nil
 }
 
-// restoreFakeAddresses rewrites the status addresses set by createFakeLoadBalancer. k3s's ServiceLB clears the status of a
-// LoadBalancer of any class whenever its endpoints change. Errors are ignored; they show up as failed probes.
+// restoreFakeAddresses writes the addresses from createFakeLoadBalancer again if they were removed. On k3s, ServiceLB
+// clears the status of any LoadBalancer Service whose endpoints change. Errors are ignored, because they show up as
+// failed probes.
 func (s *Session) restoreFakeAddresses(ctx context.Context) {
 	api := s.api.CoreV1().Services(s.layout.namespace)
 	list, err := api.List(ctx, metav1.ListOptions{})
@@ -197,15 +198,15 @@ func (s *Session) restoreFakeAddresses(ctx context.Context) {
 	}
 }
 
-// createEachService creates the Services. If the cluster rejects one that is more than a plain ClusterIP Service, the
-// affected probes are skipped.
+// createEachService creates the Services. If the cluster's policies reject a NodePort, a LoadBalancer or externalIPs,
+// the affected probes are skipped. A rejected plain ClusterIP Service is an error.
 func (s *Session) createEachService(ctx context.Context, services ...*corev1.Service) error {
 	for _, svc := range services {
 		created, err := s.api.CoreV1().Services(s.layout.namespace).Create(ctx, svc, metav1.CreateOptions{})
 		switch {
 		case err == nil:
 			s.layout.services[svc.Name] = created
-		case isRejected(err) && svc.Spec.Type == corev1.ServiceTypeNodePort: // its ClusterIP can still be probed
+		case isRejected(err) && svc.Spec.Type == corev1.ServiceTypeNodePort: // retry as a ClusterIP Service
 			s.layout.skipReasons[svc.Name] = err.Error()
 			svc.Spec.Type = corev1.ServiceTypeClusterIP
 			svc.Spec.ExternalTrafficPolicy = ""
@@ -232,7 +233,8 @@ func (s *Session) createRealLoadBalancers(ctx context.Context) error {
 	l := &s.layout
 	l.balancersRequired = s.cfg.LoadBalancers == LoadBalancersYes || s.cfg.LoadBalancerClass != ""
 	for _, name := range []string{balancerService, localBalancerService} {
-		svc := newService(name, corev1.ServiceTypeLoadBalancer, 80, podSelector(l.balancerEndpointNode().objectName(backendPod)))
+		svc := newService(name, corev1.ServiceTypeLoadBalancer, 80,
+			podSelector(l.balancerEndpointNode().objectName(backendPod)))
 		svc.Spec.Ports = svc.Spec.Ports[:1] // many clouds allow only one protocol
 		if name == localBalancerService {
 			svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
@@ -293,11 +295,15 @@ func (s *Session) createIngress(ctx context.Context, port int32) error {
 	return nil
 }
 
-// createExternalNameService creates the ExternalName Service. It points to an in-cluster name, so no query has to leave the cluster.
+// createExternalNameService creates the ExternalName Service. It points to an in-cluster name, so no query has to leave
+// the cluster.
 func (s *Session) createExternalNameService(ctx context.Context) error {
 	return s.createEachService(ctx, &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: externalNameService},
-		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: s.layout.serviceFQDN(twoEndpointService)},
+		Spec: corev1.ServiceSpec{
+			Type:         corev1.ServiceTypeExternalName,
+			ExternalName: s.layout.serviceFQDN(twoEndpointService),
+		},
 	})
 }
 
@@ -305,7 +311,8 @@ func (l *layout) serviceFQDN(name string) string {
 	return name + "." + l.namespace + ".svc." + cmp.Or(l.domain, "cluster.local")
 }
 
-// awaitAddresses waits for the addresses of the real load balancers and the Ingress. The probes report missing ones.
+// awaitAddresses waits until the real load balancers and the Ingress have addresses. A timeout is not an error here,
+// because the probes report the missing address.
 func (s *Session) awaitAddresses(ctx context.Context) error {
 	limit := optionalAddressTimeout
 	if s.layout.balancersRequired {

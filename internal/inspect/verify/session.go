@@ -145,19 +145,18 @@ func (s *Session) Probe(ctx context.Context) (Report, error) {
 	return r, ctx.Err()
 }
 
-// probeOnce plans and runs one round of probes.
 func (s *Session) probeOnce(ctx context.Context) Report {
 	run := runner{runProbes: s.runProbes, layout: &s.layout, settleTimeout: s.cfg.SettleTimeout, logf: s.logf}
 	checks := planInside(&s.layout)
 	s.logf("running %s from pods and nodes", plural.Count(len(checks), "probe"))
 
-	// A connection to a Service that is not programmed yet times out, just like one that is correctly dropped. So the
-	// probes that expect an answer run first.
+	// Run the probes that expect an answer first. A probe that expects a drop would otherwise pass by mistake, because a
+	// Service that is not programmed yet also times out.
 	first, later := splitByPhase(checks)
 	run.runUntilSettled(ctx, first)
 
 	outside := planOutside(&s.layout, s.findOutsideAccess(ctx))
-	if len(outside) > 1 { // a single check only says that the probes are skipped
+	if len(outside) > 1 { // if outside probes are impossible, the plan has one "skipped" placeholder
 		s.logf("running %s from outside", plural.Count(len(outside), "probe"))
 	}
 	run.runUntilSettled(ctx, append(later, outside...))

@@ -25,13 +25,12 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// The Secret and its keys.
 const (
 	secretName = "minato-shared"
 
 	heartbeatKey  = "heartbeat-key"
 	apiServersKey = "api-servers" // the endpoints of default/kubernetes, one per line
-	apiNamesKey   = "api-names"   // see kube.APIServerHosts
+	apiNamesKey   = "api-names"   // the API server's host names, from kube.APIServerHosts
 )
 
 const (
@@ -51,7 +50,7 @@ func (d Dir) readLines(file string) []string {
 	if d == "" {
 		return nil
 	}
-	text, _ := os.ReadFile(filepath.Join(string(d), file)) // it is missing until the controller has run
+	text, _ := os.ReadFile(filepath.Join(string(d), file)) // the file is missing until a Writer has filled the Secret
 	return strings.Fields(string(text))
 }
 
@@ -66,10 +65,10 @@ func APIServers(s *model.Snapshot) (servers []string) {
 	return slices.Compact(servers)
 }
 
-// Writer fills the Secret, and refills it if applying the chart has emptied it.
+// Writer fills the Secret. It also restores the data after applying the Helm chart has emptied the Secret.
 //
-// Its account must not be allowed to create the Secret. With that permission, it could create a Secret that Kubernetes
-// fills with another service account's token.
+// The Writer's service account must not be allowed to create Secrets. Otherwise it could create a service account token
+// Secret, and so obtain the token of another account.
 type Writer struct {
 	statuswriter.API
 	Namespace    string
@@ -123,7 +122,7 @@ func (w *Writer) updateSecret(ctx context.Context, secret *corev1.Secret, s *mod
 	have := map[string]string{}
 	for _, key := range []string{heartbeatKey, apiServersKey, apiNamesKey} {
 		have[key] = string(secret.Data[key])
-		// Prefer a discovered value, then the stored one, then the remembered one, which refills an emptied Secret.
+		// If nothing was discovered, keep the Secret's value. If the Secret was emptied, restore the last known value.
 		w.desiredData[key] = cmp.Or(discovered[key], have[key], w.desiredData[key])
 	}
 

@@ -31,17 +31,17 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// The Lease in the agents' namespace, and its annotation with the names of the nodes, separated by commas.
+// The dead nodes are listed, separated by commas, in an annotation of this Lease in the agents' namespace.
 const (
 	LeaseName  = "minato-nodes"
 	Annotation = "minato.io/silent-nodes"
 )
 
 const (
-	// entryTTL is how long an entry is valid, counted from when this process first sees it.
+	// entryTTL is how long a node listed in the Lease counts as dead, from when this process first sees it there.
 	entryTTL = 90 * time.Second
-	// abandonedLeaseAge is the age of the Lease above which a starting process treats all entries as expired. This is the
-	// only comparison with another node's clock, so the value is generous.
+	// A starting process ignores the nodes listed in a Lease that was last written more than abandonedLeaseAge ago. The
+	// value is generous, because the write time comes from another node's clock.
 	abandonedLeaseAge = 5 * time.Minute
 )
 
@@ -63,7 +63,6 @@ type leaseState struct {
 
 func newLeaseState() *leaseState { return &leaseState{changed: wake.New()} }
 
-// watch keeps the state up to date until ctx is canceled.
 func (r *leaseState) watch(ctx context.Context, cfg Config) {
 	name := model.ObjectName{Namespace: cfg.Namespace, Name: LeaseName}
 	kube.WatchLease(ctx, cfg.Client, name, r.set, func(err error) { cfg.warnForbidden("list and watch", err) })
@@ -109,7 +108,8 @@ func (r *leaseState) get() (*coordinationv1.Lease, map[string]time.Time) {
 	return r.lease, r.listedSince
 }
 
-// timerForNextAge returns a channel that fires when the next entry reaches one of the ages, or nil if none will.
+// timerForNextAge returns a channel that fires as soon as any time in since becomes as old as one of ages. It returns
+// nil if all times are older than that already.
 func timerForNextAge(since map[string]time.Time, now time.Time, ages ...time.Duration) <-chan time.Time {
 	var waits []time.Duration
 	for _, at := range since {

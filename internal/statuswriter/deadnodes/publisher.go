@@ -19,11 +19,12 @@ import (
 )
 
 const (
-	// removeLiveNodeDelay is how long an agent waits before it removes a node that it still considers alive. The agent that
-	// listed the node may just have noticed the failure sooner.
+	// removeLiveNodeDelay is how long an agent waits before it removes a node from the Lease that it still considers
+	// alive. Another agent may just have noticed the node's failure sooner.
 	removeLiveNodeDelay = time.Second
 
-	// Agents stagger their writes in the order of their names, so that the first one usually spares the others a conflict.
+	// All agents notice a dead node at about the same time. To avoid write conflicts, they write in the order of their
+	// names, staggerInterval apart.
 	staggerInterval = 20 * time.Millisecond
 	maxStaggerSteps = 8
 
@@ -32,7 +33,7 @@ const (
 	writeTimeout  = 2 * time.Second
 )
 
-// Publisher writes the nodes whose heartbeats one agent misses to the Lease.
+// Publisher runs in each agent. It lists a node in the Lease when that node's heartbeats stop.
 type Publisher struct {
 	cfg         Config
 	nodeName    string
@@ -40,7 +41,7 @@ type Publisher struct {
 	state       *leaseState
 	membership  atomic.Pointer[heartbeat.Membership]
 
-	listedDuringOutage map[string]bool // dead nodes that were already listed during their current outage
+	listedDuringOutage map[string]bool // dead nodes that must not be added to the Lease again until they recover
 }
 
 // writeAttempt records the last write of the Lease. Repeating that write would only cause a conflict, so it is not
@@ -53,7 +54,13 @@ type writeAttempt struct {
 
 // NewPublisher returns the Publisher for a node. ready reports whether the API considers a node Ready.
 func NewPublisher(cfg Config, node string, ready func(node string) bool) *Publisher {
-	p := &Publisher{cfg: cfg, nodeName: node, isNodeReady: ready, state: newLeaseState(), listedDuringOutage: map[string]bool{}}
+	p := &Publisher{
+		cfg:                cfg,
+		nodeName:           node,
+		isNodeReady:        ready,
+		state:              newLeaseState(),
+		listedDuringOutage: map[string]bool{},
+	}
 	p.membership.Store(&heartbeat.Membership{})
 	return p
 }
@@ -91,12 +98,12 @@ func (p *Publisher) Run(ctx context.Context) error {
 			staggered = false
 			retryDelay = 0
 		case !staggered:
-			// Let the agents with smaller names write first. Changes must not cut this wait short.
+			// Let the agents whose names sort earlier write first. Ignore changes until the timer fires.
 			staggered = true
 			changed = nil
 			timer = time.After(p.staggerDelay(m))
 		case lease == last.baseLease && slices.Equal(wanted, last.nodes) && now.Before(last.repeatAt):
-			// This very write was just sent, so back off.
+			// The same update was sent a moment ago, so wait before repeating it.
 			timer = time.After(last.repeatAt.Sub(now))
 		default:
 			err := p.writeLease(ctx, lease, wanted)
@@ -145,7 +152,8 @@ func (p *Publisher) desiredNodes(
 		}
 	}
 
-	// Add nodes only while this agent is healthy. After its own outage, live nodes look dead until it hears from them.
+	// Add nodes only while this agent is healthy. If it was cut off itself, all other nodes look dead to it until their
+	// heartbeats arrive again.
 	if states[p.nodeName] == model.PeerHealthy && !m.SuspectsLocalFault {
 		for node, state := range states {
 			if state == model.PeerDead && !p.listedDuringOutage[node] && p.isNodeReady(node) {
@@ -158,7 +166,8 @@ func (p *Publisher) desiredNodes(
 	return nodes
 }
 
-// staggerDelay returns how long this agent waits before a write, to let the healthy agents with smaller names go first.
+// staggerDelay returns how long this agent waits before a write: one staggerInterval for each healthy agent whose name
+// sorts before its own, up to maxStaggerSteps.
 func (p *Publisher) staggerDelay(m *heartbeat.Membership) time.Duration {
 	before := 0
 	for _, peer := range m.Peers {

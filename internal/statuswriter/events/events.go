@@ -46,12 +46,13 @@ type Config struct {
 	Client kubernetes.Interface
 	Events record.EventRecorder
 	Log    *slog.Logger
-	// OnPersistentProblem is called once for each problem that has outlasted its delay, even if the API is down or the
-	// object is the zero value.
+	// OnPersistentProblem is called once for each problem that lasts long enough to get an Event. It is called even if the
+	// Event cannot be sent, because the API is down or the problem has no object.
 	OnPersistentProblem func(model.ConfigObject, Warning)
 }
 
-// Recorder remembers the problems that observers see. Its methods are safe for concurrent use, and do not block.
+// Recorder records an Event for each problem that persists. Problems are grouped by observer, which is any name that
+// identifies who reports them. The methods are safe for concurrent use, and do not block.
 type Recorder struct {
 	cfg          Config
 	queueChanged wake.Signal
@@ -84,8 +85,8 @@ func (r *Recorder) Set(observer string, about model.ConfigObject, delay time.Dur
 	r.setLocked(observer, about, delay, warnings)
 }
 
-// Replace replaces all warnings of one observer, like Set for every object. It returns the objects whose last warning
-// has gone.
+// Replace replaces all warnings of one observer, like Set for every object. It returns the objects that had warnings
+// and now have none.
 func (r *Recorder) Replace(
 	observer string, delay time.Duration, byObject ProblemsByObject,
 ) (solved []model.ConfigObject) {
@@ -105,8 +106,8 @@ func (r *Recorder) Replace(
 	return solved
 }
 
-// Add records a warning without delay. It is for observers that never learn when a problem ends, so the warning is
-// remembered until Forget is called.
+// Add records a warning without delay. Use it for a problem whose end cannot be detected. The same warning gets no
+// second Event until Forget is called.
 func (r *Recorder) Add(observer string, about model.ConfigObject, warning Warning) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,8 +128,8 @@ func (r *Recorder) Forget(about model.ConfigObject) {
 	}
 }
 
-// SetPaused holds back the Events that become due from now on, or releases them. An observer pauses during slow work,
-// because a problem may be solved before the observer can report that.
+// SetPaused stops or resumes the recording of Events. Events that were due before the pause are still recorded. An
+// observer pauses during slow work, when it cannot report that a problem has gone away.
 func (r *Recorder) SetPaused(paused bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

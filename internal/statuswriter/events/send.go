@@ -52,7 +52,7 @@ func (r *Recorder) run(ctx context.Context) {
 			e.isRetry = true
 			r.enqueueLocked(e, retryDelay)
 			r.mu.Unlock()
-			sleep(ctx, retryDelay, nil) // the next object would probably fail too
+			sleep(ctx, retryDelay, nil) // pause, because the next Event would probably fail too
 		}
 	}
 }
@@ -83,7 +83,7 @@ func (r *Recorder) send(ctx context.Context, e *entry) (err error) {
 
 	switch {
 	case ref.Kind == "", apierrors.IsNotFound(err): // there is no object to record the Event on
-	case err == nil, apierrors.IsForbidden(err): // without a UID, `kubectl get events` still shows it
+	case err == nil, apierrors.IsForbidden(err): // even without a UID, `kubectl get events` shows the Event
 		r.cfg.Events.Event(ref, corev1.EventTypeWarning, e.Reason, redact.Text(e.Text))
 	default:
 		return fmt.Errorf("read the object: %w", err)

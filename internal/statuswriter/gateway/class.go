@@ -72,8 +72,8 @@ func (w *classWriter) reconcile(ctx context.Context, api *model.GatewayAPI, ref 
 	return errors.Join(errs...)
 }
 
-// reportPending marks a minato GatewayClass that this process does not serve as Pending. It leaves the status alone
-// once the pods that serve the class have written it.
+// reportPending sets the status Pending on a GatewayClass that belongs to minato but that no pods serve yet. It never
+// overwrites a status written by the pods that serve the class.
 func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
 	have *model.ReportedStatus) error {
 	const pending = string(gatewayv1.GatewayClassReasonPending)
@@ -99,8 +99,8 @@ func (w *classWriter) reportPending(ctx context.Context, api *model.GatewayAPI, 
 	})
 }
 
-// writeClassStatus writes the conditions and supported features of a GatewayClass. Without feature names, the existing
-// features are kept.
+// writeClassStatus writes the conditions and supported features of a GatewayClass. If featureNames is empty, it leaves
+// status.supportedFeatures unchanged.
 func (w *classWriter) writeClassStatus(ctx context.Context, api *model.GatewayAPI, c *model.GatewayClass,
 	featureNames []string) error {
 	return w.queue.patchStatus(ctx, api, c.ObjectMeta, func(status *apiStatus) (err error) {
@@ -150,8 +150,8 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	_, err := w.classClient().Create(ctx, class, metav1.CreateOptions{FieldManager: fieldManager})
 	switch {
 	case apierrors.IsNotFound(err):
-		w.crdMissing.Notify() // the CRD is not installed; createClassOnceCRDExists retries once it is
-	case apierrors.IsForbidden(err): // the RBAC manifests are older than the binary; package kube reports that
+		w.crdMissing.Notify() // the CRD is missing; createClassOnceCRDExists waits for it
+	case apierrors.IsForbidden(err): // outdated RBAC rules, which package kube already reports
 		w.queue.AddAfter(ref, forbiddenRetryDelay)
 	case err != nil && !apierrors.IsAlreadyExists(err):
 		return fmt.Errorf("create the class: %w", err)
@@ -159,8 +159,8 @@ func (w *classWriter) createClass(ctx context.Context, ref model.ObjectRef) erro
 	return nil
 }
 
-// createClassOnceCRDExists retries creating the GatewayClass each time its missing CRD gets installed. It runs until ctx is
-// canceled.
+// createClassOnceCRDExists waits for the GatewayClass CRD whenever createClass finds it missing, and then queues the
+// class again. It runs until ctx is canceled.
 func (w *classWriter) createClassOnceCRDExists(ctx context.Context) {
 	ref := classRef(w.cfg.GatewayClass)
 	for {
@@ -174,8 +174,8 @@ func (w *classWriter) createClassOnceCRDExists(ctx context.Context) {
 	}
 }
 
-// confirmClassMissing returns an error unless the API itself says that a class does not exist. The snapshot may lack a class
-// that was only just created, and a Gateway must not lose its address because of that.
+// confirmClassMissing asks the API server whether a GatewayClass exists, and returns nil only if it does not. The
+// snapshot may lack a class that was just created, and a Gateway must not lose its address because of that.
 func (w *classWriter) confirmClassMissing(ctx context.Context, class string) error {
 	_, err := w.classClient().Get(ctx, class, metav1.GetOptions{})
 	switch {

@@ -9,11 +9,11 @@ import (
 	"minato/internal/model"
 )
 
-// proxyPortName names a port that the agents' Service has only if the agents run the proxy component.
+// proxyPortName is a port that the agents' Service has only if the agents replace kube-proxy.
 const proxyPortName = "proxy"
 
-// AgentsProxyServices returns a Config.HasServiceProxy function for use in pods. The function reports whether the
-// agents in namespace run the proxy component and at least one of them is serving.
+// AgentsProxyServices returns a function for Config.HasServiceProxy, for use in Ingress pods. The function reports
+// whether the agents in namespace replace kube-proxy and at least one of them is serving.
 func AgentsProxyServices(namespace string) func(*model.Snapshot) bool {
 	return func(s *model.Snapshot) bool {
 		svc := s.Service(model.ServiceName{Namespace: namespace, Name: model.AgentServiceName})

@@ -14,7 +14,7 @@ import (
 	"minato/internal/statuswriter/proxyservice"
 )
 
-// maxEndpointsPerSlice is the API's limit for one EndpointSlice.
+// maxEndpointsPerSlice is the limit set by the Kubernetes API.
 const maxEndpointsPerSlice = 1000
 
 // desiredSlices returns the EndpointSlices that the Service of a Gateway should have. Each port has its own slices, so
@@ -53,14 +53,15 @@ func (sr *serviceReconciler) desiredSlices(s *model.Snapshot, g *model.Gateway, 
 		}
 	}
 
-	// The backend shares of TCP and UDP ports are stored in an annotation on an extra slice without endpoints.
+	// TCPRoutes and UDPRoutes reach the nodes as an annotation that lists each port's weighted backends ("shares"). It
+	// goes on an extra EndpointSlice without endpoints.
 	if shares := source.EncodeShares(state.ports); shares != "" {
 		addSlice("shares", discoveryv1.AddressTypeIPv4).Annotations = map[string]string{source.SharesAnnotation: shares}
 	}
 	return result
 }
 
-// preferSameNode gives each proxy endpoint a hint for its own node, so that a client does not depend on a third node.
+// preferSameNode sets topology hints so that each client uses the proxy on its own node, which avoids an extra hop.
 // Nodes without a ready proxy use all endpoints.
 //
 // Setting trafficDistribution on the Service would not work: Kubernetes writes no hints for a Service without a
@@ -84,7 +85,7 @@ func (sr *serviceReconciler) proxyEndpoints(s *model.Snapshot, have *model.Servi
 		return nil
 	}
 
-	// While a node's proxy is starting, ProxyNodes falls back to whether the node was a ready endpoint before.
+	// A node whose proxy is still starting stays an endpoint if it was a ready endpoint before.
 	wasReadyByNode := map[string]bool{}
 	for b := range have.Backends(p.Name(), model.TCP) {
 		wasReadyByNode[b.NodeName] = wasReadyByNode[b.NodeName] || (b.Ready && b.Addr.Port() == p.TargetPort)

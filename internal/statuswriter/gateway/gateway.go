@@ -19,7 +19,7 @@ const maxAddresses = 16
 // noTargetPortRetryDelay is how long a Gateway waits before it looks for a free target port again.
 const noTargetPortRetryDelay = 10 * time.Second
 
-// desiredStatus is a Gateway or a ListenerSet with the status that it should have.
+// desiredStatus is the status that a Gateway or a ListenerSet should have.
 type desiredStatus struct {
 	model.ObjectMeta
 	want model.ReportedStatus
@@ -110,16 +110,16 @@ func (w *Writer) releaseGateway(ctx context.Context, s *model.Snapshot, n model.
 	return nil
 }
 
-// withdrawnStatus returns the status of a Gateway or ListenerSet that no controller serves any more. Accepted gets the
-// same reason and message as Programmed.
+// withdrawnStatus returns the status of a Gateway or ListenerSet that no controller serves any more. The status has the
+// given Programmed condition, and an Accepted condition with the same reason and message.
 func withdrawnStatus(o model.ObjectMeta, programmed model.Condition) *desiredStatus {
 	accepted := programmed
 	accepted.Type = model.Accepted
 	return &desiredStatus{ObjectMeta: o, want: model.ReportedStatus{Conditions: model.Conditions{accepted, programmed}}}
 }
 
-// withdrawStatus resets the status of a Gateway whose class does not exist, because no other controller will overwrite
-// it.
+// withdrawStatus marks a Gateway as not accepted after its GatewayClass was deleted. No other controller would update
+// the outdated status.
 func (w *Writer) withdrawStatus(ctx context.Context, api *model.GatewayAPI, g *model.Gateway) error {
 	if err := w.classes.confirmClassMissing(ctx, g.Class); err != nil {
 		return err
@@ -154,8 +154,8 @@ func newDesiredStatus(api *model.GatewayAPI, o model.ObjectMeta, conditions mode
 	return owner
 }
 
-// enqueueListenerSet schedules the status update of a ListenerSet. It uses the bulk queue, because a Gateway can have
-// thousands of ListenerSets.
+// enqueueListenerSet schedules the status update of a ListenerSet. It uses bulkQueue, so that thousands of ListenerSets
+// cannot delay the updates of Gateways.
 func (w *Writer) enqueueListenerSet(api *model.GatewayAPI, set *desiredStatus) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -207,7 +207,6 @@ func (o *desiredStatus) isUpToDate(api *model.GatewayAPI) bool {
 		slices.EqualFunc(have.Listeners, o.want.Listeners, sameListener)
 }
 
-// writeDesiredStatus patches the status of a Gateway or ListenerSet, unless it is up to date.
 func (w *Writer) writeDesiredStatus(ctx context.Context, q *queue, api *model.GatewayAPI, owner *desiredStatus) error {
 	if owner.isUpToDate(api) {
 		return nil

@@ -35,8 +35,8 @@ type apiStatus struct {
 	Ancestors         []json.RawMessage `json:"ancestors,omitzero"`
 }
 
-// clearedList returns an empty list, or nil if list is nil. This way a patch clears an existing field but does not add
-// a missing one.
+// clearedList returns an empty list, or nil if list is nil. In a merge patch, the empty list clears an existing field,
+// whereas nil is omitted and so does not add a missing field.
 func clearedList[T any](list []T) []T {
 	if list == nil {
 		return nil
@@ -141,7 +141,6 @@ func isManagedConditionType(kind string) bool {
 // maxMessageLength is the API's limit for the message of a condition.
 const maxMessageLength = 32768
 
-// truncatedMessage returns the message of a condition, cut to the API's length limit.
 func truncatedMessage(c model.Condition) string {
 	if len(c.Message) <= maxMessageLength {
 		return c.Message
@@ -163,8 +162,8 @@ func conditionsUpToDate(have, want model.Conditions, generation int64) bool {
 		func(c model.Condition) bool { return isStaleCondition(c.Type, c.Generation, want, generation) })
 }
 
-// isStaleCondition reports whether an existing condition should be removed: minato manages its type, no longer wants
-// it, and it is not from a later generation.
+// isStaleCondition reports whether an existing condition should be removed, because minato wrote it and it no longer
+// applies. A condition about a newer generation of the object is never stale.
 func isStaleCondition(kind string, observed int64, want model.Conditions, generation int64) bool {
 	_, wanted := want.Get(kind)
 	return !wanted && isManagedConditionType(kind) && observed <= generation

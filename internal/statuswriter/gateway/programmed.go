@@ -20,9 +20,9 @@ const addressAssignmentTimeout = 5 * time.Second
 // readiness holds the Programmed conditions of a Gateway and of its ports.
 type readiness struct {
 	addresses        []string                       // IP addresses, then host names
-	addressCondition model.Condition                // whether the Gateway has its addresses
+	addressCondition model.Condition                // true if the Gateway has its addresses
 	portConditions   map[model.Port]model.Condition // by protocol and number
-	gatewayCondition model.Condition                // the result for the whole Gateway
+	gatewayCondition model.Condition                // combines the other conditions
 	recheckDelay     time.Duration                  // when to evaluate again even if nothing changes; 0 means never
 }
 
@@ -48,7 +48,7 @@ func (sr *serviceReconciler) evaluateReadiness(s *model.Snapshot, g *model.Gatew
 	for _, p := range state.ports {
 		c := sr.checkPort(s, state, svc, p)
 		r.portConditions[model.Port{Protocol: p.Protocol, Port: p.Number}] = c
-		// The Gateway reports the first failure, except that a lack of target ports (NoResources) overrides it.
+		// The Gateway reports the first failure. But running out of target ports (NoResources) replaces any other.
 		if r.gatewayCondition.True || c.Reason == string(gatewayv1.GatewayReasonNoResources) {
 			r.gatewayCondition = c
 		}
@@ -76,7 +76,7 @@ func (sr *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 		return programmed()
 	}
 
-	// Ignore addresses in a network that the nodes have left. If the Gateway requests addresses, ignore all others.
+	// Drop addresses in a subnet that the nodes have moved out of. If spec.addresses is set, keep only those addresses.
 	assigned := slices.DeleteFunc(slices.Clone(svc.LoadBalancerAddrs), func(a netip.Addr) bool {
 		_, _, stranded := ipam.ExplainOutsideSubnet(s.LoadBalancing, sr.cfg.FormerNetworks, a)
 		return stranded || (len(g.Addresses) > 0 && !slices.Contains(g.Addresses, a))
@@ -115,7 +115,6 @@ func (sr *serviceReconciler) checkAddresses(s *model.Snapshot, g *model.Gateway,
 		hint)
 }
 
-// checkPort returns the Programmed condition of one port of a Gateway.
 func (sr *serviceReconciler) checkPort(
 	s *model.Snapshot, state *serviceState, svc *model.Service, p model.GatewayPort,
 ) model.Condition {
@@ -135,16 +134,16 @@ func (sr *serviceReconciler) checkPort(
 	return programmed()
 }
 
-// hasBackendWeights reports whether the EndpointSlices of a Service record backend shares for a port. Outdated shares
-// count too, so that editing a route does not change the status of its Gateway.
+// hasBackendWeights reports whether the EndpointSlices of a Service list the weighted backends of a TCP or UDP port.
+// The list need not be current, so that editing a route does not change the status of its Gateway.
 func hasBackendWeights(svc *model.Service, p model.GatewayPort) bool {
 	return slices.ContainsFunc(svc.Slices, func(s *model.BackendSlice) bool {
 		return strings.Contains(s.Shares, `"`+p.Name()+`"`)
 	})
 }
 
-// hasReadyProxy reports whether a port has a ready endpoint. The endpoints of Config.ProxyService do not show whether
-// their proxies have opened the port, so it checks the proxy in this process instead.
+// hasReadyProxy reports whether a Gateway port has a ready endpoint. With Config.ProxyService, a pod can be ready
+// before it opens the port, so the proxy in this process must also be listening on it.
 func (sr *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPort) bool {
 	if sr.cfg.ProxyService != (model.ServiceName{}) {
 		if listening, known := sr.cfg.ListensOnTargetPort("", p.TargetPort); known && !listening {
@@ -160,8 +159,8 @@ func (sr *serviceReconciler) hasReadyProxy(svc *model.Service, p model.GatewayPo
 	return false
 }
 
-// listenerCondition returns the Programmed condition of a listener. If it is false, the API allows only the reasons
-// Invalid and Pending.
+// listenerCondition returns the Programmed condition of a listener. A false condition has the reason Invalid or
+// Pending, because the Gateway API allows no others.
 func (r *readiness) listenerCondition(l *model.Listener) model.Condition {
 	c, open := r.portConditions[model.Port{Protocol: l.Protocol.Transport(), Port: l.Port}]
 	if !l.Valid || !open {

@@ -27,8 +27,8 @@ const (
 	// fieldManager is also the value of the managed-by labels.
 	fieldManager   = model.GatewayManager
 	managedByLabel = model.ManagedByLabel
-	// These annotations list the label and annotation keys that were set for the Gateway, so that they can be removed
-	// later.
+	// These annotations on the Service list the label keys and annotation keys that minato has set. They tell minato which
+	// keys to remove when the Gateway changes.
 	labelKeysAnnotation      = "minato.io/gateway-labels"
 	annotationKeysAnnotation = "minato.io/gateway-annotations"
 
@@ -55,15 +55,15 @@ func newServiceReconciler(cfg Config, limit flowcontrol.RateLimiter) *serviceRec
 // serviceState is what the writer remembers about the Service of one Gateway between reconciles.
 type serviceState struct {
 	gatewayUID           string
-	ports                []model.GatewayPort // with the target ports that the Service has now
+	ports                []model.GatewayPort // the Gateway's ports, with the target ports of its Service
 	targetsByPortName    map[string]uint16   // the Service's target ports; nil if unknown
 	writtenAt            time.Time           // when the Service was last written
 	problem              string              // why the Service cannot reach its desired state
 	targetPortsExhausted bool                // a port got no target port, because none was free
-	// writeFailure is the first error in a series of failed writes. Later errors are not shown, because each change of the
-	// Gateway's status would trigger another write at once.
+	// writeFailure is the first error in a series of failed writes, and appears in the Gateway's status. Showing each new
+	// error would change that status, which would trigger the next write at once, without backoff.
 	writeFailure model.Condition
-	listenerSets []*model.ListenerSet // their status must be withdrawn when the Gateway goes away
+	listenerSets []*model.ListenerSet // remembered to reset their status after the Gateway is deleted
 }
 
 // reconcile creates, repairs or deletes the Service of a served Gateway, and its EndpointSlices.
@@ -85,16 +85,15 @@ func (sr *serviceReconciler) reconcile(
 		sr.recordTargetPorts(state, nil)
 		return sr.writer.WriteSlices(ctx, have, nil)
 	case g.IsInternal() && have != nil && slices.ContainsFunc(have.Frontends, isExternalIP):
-		// The chart's admission policy does not let minato remove externalIPs.
+		// Ask the user to remove them, because the admission policy in minato's Helm chart forbids minato to.
 		state.problem = fmt.Sprintf("the Gateway is internal, but Service %s has externalIPs; remove them", name)
 		return sr.writer.WriteSlices(ctx, have, nil)
-	case len(g.Ports) > 0: // the usual case, handled below; in the remaining cases the Gateway has no valid ports
-	case have == nil:
+	case len(g.Ports) == 0 && have == nil:
 		return nil
-	case keepsServiceWithoutPorts(g, have):
+	case len(g.Ports) == 0 && keepsServiceWithoutPorts(g, have):
 		// Keep the Service with its address and the user's additions, but remove its endpoints.
 		return sr.writer.WriteSlices(ctx, have, nil)
-	default:
+	case len(g.Ports) == 0:
 		sr.recordTargetPorts(state, nil)
 		return sr.deleteService(ctx, have, name, g.UID)
 	}
@@ -110,7 +109,7 @@ func (sr *serviceReconciler) reconcile(
 		return fmt.Errorf("write Service %s: %w", name, err)
 	}
 
-	if have == nil { // its slices are unknown until the new Service appears in a snapshot
+	if have == nil { // the Service is new; write its EndpointSlices once a snapshot shows it
 		return nil
 	}
 	return sr.writer.WriteSlices(ctx, have, sr.desiredSlices(s, g, state, have))
@@ -122,7 +121,7 @@ func keepsServiceWithoutPorts(g *model.Gateway, svc *model.Service) bool {
 	return accepted.True ||
 		accepted.Reason == string(gatewayv1.GatewayReasonListenersNotValid) ||
 		len(svc.SourceRanges) > 0 ||
-		g.Parameters != nil // a typo in a ConfigMap must not release the address
+		g.Parameters != nil // invalid parameters may be just a typo, so keep the address
 }
 
 // recordWriteFailure reports a failed write of the Service as the Gateway's problem. It keeps the previous failure if
@@ -150,7 +149,7 @@ func (sr *serviceReconciler) writeSlicesAfterFailure(
 	}
 
 	if g.IsInternal() && have.Type != model.TypeClusterIP {
-		// The Service is still exposed, but its external address must not receive traffic.
+		// The Gateway is now internal, but its Service is still exposed. Remove the endpoints to stop external traffic.
 		if !proxyservice.IsWriteConflict(writeErr) {
 			_ = sr.writer.WriteSlices(ctx, have, nil)
 		}
@@ -234,7 +233,7 @@ func (sr *serviceReconciler) writeService(
 		}
 
 		applyGatewayToService(svc, g, slices.DeleteFunc(slices.Clone(state.ports), lacksTargetPort))
-		if len(svc.Spec.Ports) == 0 { // no target is free, and a Service needs a port
+		if len(svc.Spec.Ports) == 0 { // all target ports are taken, and the API rejects a Service without ports
 			return false
 		}
 
@@ -282,12 +281,13 @@ func (sr *serviceReconciler) initialService(s *model.Snapshot, g *model.Gateway)
 	return svc
 }
 
-// restoreLoadBalancerFields restores the fields that the API server dropped when the Service stopped being a
-// LoadBalancer. Their defaults would open NodePorts, to which source ranges do not apply.
+// restoreLoadBalancerFields prepares a Service of another type for becoming a LoadBalancer again. It copies from
+// initial the fields that the API server dropped with the type. By default the Service would get NodePorts, which
+// bypass loadBalancerSourceRanges.
 func restoreLoadBalancerFields(spec, initial *corev1.ServiceSpec) {
 	spec.LoadBalancerClass = initial.LoadBalancerClass
 	spec.AllocateLoadBalancerNodePorts = initial.AllocateLoadBalancerNodePorts
-	if spec.IPFamilyPolicy == nil { // the Service was of type ExternalName
+	if spec.IPFamilyPolicy == nil { // only an ExternalName Service lacks this field
 		spec.IPFamilyPolicy = initial.IPFamilyPolicy
 	}
 	if !*spec.AllocateLoadBalancerNodePorts {
@@ -326,7 +326,8 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 		annotations[addressesAnnotation] = strings.Join(model.Strings(g.Addresses), ",")
 	}
 
-	// Source ranges go into both the annotation and the spec. Clear the spec only if minato had set them.
+	// Write the source ranges to both the annotation and the spec. If the Gateway has none, clear the spec only if minato,
+	// not the user, had set it.
 	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
 	delete(annotations, rangesKey)
 	if len(g.SourceRanges) > 0 && !g.IsInternal() {
@@ -341,7 +342,7 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 	joinKeys := func(m map[string]string) string { return strings.Join(slices.Sorted(maps.Keys(m)), ",") }
 	oldLabels := svc.Annotations[labelKeysAnnotation]
 	oldAnnotations := svc.Annotations[annotationKeysAnnotation]
-	annotationKeys := joinKeys(annotations) // before the two lists are added
+	annotationKeys := joinKeys(annotations) // excludes the two annotations added below
 	annotations[labelKeysAnnotation] = joinKeys(labels)
 	annotations[annotationKeysAnnotation] = annotationKeys
 
@@ -349,8 +350,8 @@ func applyMetadataAndSourceRanges(svc *corev1.Service, g *model.Gateway) {
 	svc.Annotations = replaceKeys(svc.Annotations, oldAnnotations, annotations)
 }
 
-// applyTypeAndPorts turns svc into a LoadBalancer without a selector that has the given ports. Existing ports keep
-// their node ports.
+// applyTypeAndPorts makes svc a selectorless LoadBalancer Service with the given ports. Existing ports keep their node
+// ports.
 func applyTypeAndPorts(svc *corev1.Service, ports []model.GatewayPort) {
 	spec := &svc.Spec
 	oldPorts := svc.Spec.Ports
@@ -402,8 +403,8 @@ func convertToClusterIP(svc *corev1.Service) {
 	}
 }
 
-// denyFamiliesWithoutRange adds a source range that matches no client for each IP family of the Service that has no range.
-// Otherwise that family would be open to everyone.
+// denyFamiliesWithoutRange adds 0.0.0.0/32 or ::/128, which match no client, if the Service has that IP family but no
+// source range for it. Otherwise the family would be open to everyone.
 func denyFamiliesWithoutRange(ranges []netip.Prefix, clusterIPs []string) []netip.Prefix {
 	for _, ip := range clusterIPs {
 		matchesNoClient := netip.PrefixFrom(netip.IPv4Unspecified(), 32)
@@ -438,7 +439,8 @@ func gatewayLabels(g *model.Gateway) map[string]string {
 	}
 }
 
-// shortenForLabel shortens a name that is too long for a label. The last 9 characters become a dash and the name's checksum.
+// shortenForLabel shortens a name that is too long for a label. The last 9 characters become a dash and the name's
+// checksum.
 func shortenForLabel(name string) string {
 	if len(name) <= validation.LabelValueMaxLength {
 		return name

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// The rate limit of each queue, in objects that are read and written.
+	// Each queue reads and writes objects at no more than this rate.
 	objectsPerSecond = 100
 	objectsBurst     = 200
 
 	bulkWorkers = 4
-	// reconcileTimeout keeps an object whose requests hang, for example in a webhook, from blocking the others for long.
+	// reconcileTimeout limits how long one object can block the queue, for example while an admission webhook hangs.
 	reconcileTimeout = 30 * time.Second
 	// maxUnreportedFailures is how often an object may fail before the failure is reported. Conflicts are normal while an
 	// object is new.
@@ -51,7 +51,6 @@ func newQueue(name string, api statuswriter.API) *queue {
 	}
 }
 
-// run reconciles objects until ctx ends.
 func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Context, model.ObjectRef) error) {
 	var running sync.WaitGroup
 	for range workers {
@@ -69,7 +68,7 @@ func (q *queue) run(ctx context.Context, workers int, reconcile func(context.Con
 	<-ctx.Done()
 	q.ShutDown()
 	running.Wait()
-	q.api.Board.SetFindings("status of " + q.name) // clear the findings: another process is the leader now
+	q.api.Board.SetFindings("status of " + q.name) // clear this queue's errors; the next leader reports its own
 }
 
 // processItem reconciles one object, and requeues it after an error or a panic.

@@ -23,7 +23,7 @@ const (
 type parentStatuses struct {
 	model.ObjectMeta
 	want []model.ReportedParent
-	// isDelegated reports whether other minato pods are responsible for the entry of a parent.
+	// isDelegated reports whether a parent Gateway is served by other minato pods, which then write its status entry.
 	isDelegated func(model.ParentRef) bool
 }
 
@@ -40,13 +40,13 @@ func (w *Writer) reconcileRoute(ctx context.Context, api *model.GatewayAPI, ref 
 			if i := slices.IndexFunc(route.Parents, func(p model.RouteParent) bool { return p.Ref == parent }); i >= 0 {
 				return api.Gateway(route.Parents[i].Gateway).IsDelegated()
 			}
-			// The status entry is left over from a parent that the route no longer names.
+			// The route no longer names this parent, but its status still has an entry for it.
 			return parent.Kind == model.KindGateway && api.Gateway(parent.ObjectName).IsDelegated()
 		},
 	}
 
 	for _, p := range route.Parents {
-		if p.Served && statuses.indexOf(p.Ref) < 0 { // a parent may be named with and without its namespace
+		if p.Served && statuses.indexOf(p.Ref) < 0 { // skip a parent that the route lists twice
 			statuses.want = append(statuses.want, model.ReportedParent{Ref: p.Ref, Conditions: p.Conditions})
 		}
 	}
@@ -73,7 +73,6 @@ func (w *Writer) reconcilePolicy(ctx context.Context, api *model.GatewayAPI, ref
 	return w.writeParentStatuses(ctx, api, statuses)
 }
 
-// writeParentStatuses patches the status of a route or policy, unless it is up to date.
 func (w *Writer) writeParentStatuses(ctx context.Context, api *model.GatewayAPI, statuses parentStatuses) error {
 	if have, _ := api.Reported.Get(statuses.Ref); have == nil || statuses.isUpToDate(have.Parents) {
 		return nil
@@ -134,8 +133,8 @@ type parentReference struct {
 	Port      uint16 `json:"port,omitempty"`
 }
 
-// merge returns have with minato's entries updated in place and its stale entries removed. New entries are appended up
-// to the API's limit.
+// merge returns the status entries in have, with minato's own entries updated or removed as needed. It appends missing
+// entries as long as the API's limit allows.
 func (ps *parentStatuses) merge(have []json.RawMessage) ([]json.RawMessage, error) {
 	merged := clearedList(have)
 	found := make([]bool, len(ps.want))

@@ -10,10 +10,10 @@ import (
 const targetPortCount = model.LastGatewayTargetPort - model.FirstGatewayTargetPort + 1
 
 // targetPortAllocator chooses the proxy ports to which Gateway Services send their traffic. It reuses a freed port as
-// late as possible, because a lagging node may still send the previous Gateway's clients there.
+// late as possible, because a node with outdated rules may still send the old Gateway's traffic to that port.
 type targetPortAllocator struct {
-	freeCount uint64                  // counts the calls to free
-	freedAt   [targetPortCount]uint64 // the clock when each port was freed; 0 if this process never freed it
+	freeCount uint64
+	freedAt   [targetPortCount]uint64 // freeCount when each port was last freed; 0 if never
 }
 
 func (t *targetPortAllocator) free(port uint16) {
@@ -21,8 +21,8 @@ func (t *targetPortAllocator) free(port uint16) {
 	t.freedAt[port-model.FirstGatewayTargetPort] = t.freeCount
 }
 
-// choose returns the unused port that has been free the longest, or 0 if all are used. The search starts after the
-// highest port in use, because a previous process may have just freed the lower ports.
+// choose returns the unused port that has been free the longest, or 0 if all are used. Ties go to the ports above the
+// highest used one, because the previous leader may have just freed the lower ones.
 func (t *targetPortAllocator) choose(used map[uint16]bool) uint16 {
 	// start and best are offsets from FirstGatewayTargetPort. The search wraps around at the end of the range.
 	start := 0
@@ -44,7 +44,7 @@ func (t *targetPortAllocator) choose(used map[uint16]bool) uint16 {
 	return uint16(model.FirstGatewayTargetPort + best)
 }
 
-// targetPortsByName returns the reserved target ports of a Service by the names of its ports.
+// targetPortsByName returns a Service's target ports that are in the range reserved for Gateways, by port name.
 func targetPortsByName(svc *model.Service) map[string]uint16 {
 	byName := map[string]uint16{}
 	for _, p := range svc.Ports {
@@ -67,10 +67,10 @@ func (sr *serviceReconciler) recordTargetPorts(state *serviceState, byName map[s
 }
 
 // targetPortsOfOtherGateways returns the target ports that all Gateways except self use, including Gateways of other
-// classes. recorded is the subset that this process has recorded itself.
+// classes. recorded is the subset known from this process's own state.
 //
-// The records take precedence over the snapshot. The snapshot lacks the latest writes, and may contain someone else's
-// edit that will be reverted.
+// That state is preferred to the snapshot, which may lack the latest writes or contain a user's edit that minato will
+// revert.
 func (sr *serviceReconciler) targetPortsOfOtherGateways(
 	s *model.Snapshot, self model.ObjectName,
 ) (used, recorded map[uint16]bool) {
@@ -94,16 +94,16 @@ func (sr *serviceReconciler) targetPortsOfOtherGateways(
 	return used, recorded
 }
 
-// assignTargetPorts gives each proxied port a target port. It prefers the one in the live Service, then the one recorded
-// earlier, then a new one. In a conflict, the Gateway that had the port first keeps it. TargetPort stays 0 if no port
-// is free.
+// assignTargetPorts gives each proxied port a target port. It prefers the one that the Service has in the API (live),
+// then the one that this process last recorded, and otherwise allocates a new one. If two Gateways claim a port, its
+// first user keeps it. TargetPort stays 0 if no port is free.
 func (sr *serviceReconciler) assignTargetPorts(
 	s *model.Snapshot, g *model.Gateway, state *serviceState, live map[string]uint16,
 ) {
 	used, recorded := sr.targetPortsOfOtherGateways(s, g.Ref.ObjectName)
 
-	// A port keeps its live target if that is also its recorded one, and is not recorded for another Gateway. This holds
-	// even if the snapshot shows the target in another Gateway's Service.
+	// First keep the target ports on which the API and this process's record agree. Only the record of another Gateway can
+	// override them, not an edit of another Gateway's Service.
 	for i := range state.ports {
 		p := &state.ports[i]
 		p.TargetPort = 0
@@ -113,7 +113,7 @@ func (sr *serviceReconciler) assignTargetPorts(
 		}
 	}
 
-	// assign gives each port that still lacks a target the one that find proposes, unless it is in use.
+	// assign asks find for a target port for each port that has none yet, and uses the result if it is free.
 	assign := func(find func(name string) uint16) {
 		for i := range state.ports {
 			p := &state.ports[i]

@@ -31,14 +31,14 @@ import (
 // Config configures a Writer. Only API and ListensOnTargetPort are required.
 type Config struct {
 	statuswriter.API
-	// ListensOnTargetPort reports whether the proxy of a node listens on a target port. known is false while that proxy
-	// is starting. If ProxyService is set, node is empty and means the proxy in this process.
+	// ListensOnTargetPort reports whether the proxy of a node listens on a target port. known is false while that proxy is
+	// starting. If ProxyService is set, it is called with an empty node name, and reports on this process's proxy.
 	ListensOnTargetPort func(node string, port uint16) (listening, known bool)
 	Changed             <-chan struct{} // signals that a result of ListensOnTargetPort has changed
-	// ProxyService is the Service whose endpoints are the proxies. If it is zero, every node runs a proxy.
+	// ProxyService is the Service that selects the proxy pods. It is unset if the proxies run on every node instead.
 	ProxyService model.ServiceName
-	// HasServiceProxy reports whether minato's proxy component runs, which TCP and UDP listeners need. If it is nil, the
-	// component is assumed to run.
+	// HasServiceProxy reports whether minato replaces kube-proxy, which TCP and UDP listeners need. A nil function counts
+	// as true.
 	HasServiceProxy func(*model.Snapshot) bool
 	// LoadBalancerClass is the loadBalancerClass of new Services, unless ProxyService is of type LoadBalancer.
 	LoadBalancerClass string
@@ -176,7 +176,7 @@ func (w *Writer) indexGateway(n model.ObjectName, old, g *model.Gateway) {
 	if old != nil {
 		delete(w.gatewayByObject, serviceRef(model.GatewayService(n)))
 		for _, set := range old.ListenerSets {
-			if w.gatewayByObject[set.Ref] == n { // it may have moved to a Gateway that was indexed before this one
+			if w.gatewayByObject[set.Ref] == n { // skip a ListenerSet that another Gateway has already claimed
 				delete(w.gatewayByObject, set.Ref)
 			}
 		}

@@ -17,15 +17,15 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// A candidate reads the Lease at intervals of up to 2.2 times retryPeriod. If the leader exits, another process takes
-// over after one interval. If the leader's node fails, that takes leaseDuration plus two intervals, just under 20 s.
+// These timings determine how fast a new leader takes over. With jitter, a candidate reads the Lease at least every 4.4
+// s. A failover takes one such read after a clean exit, and just under 20 s after a node failure.
 //
-// These durations apply for up to candidatesPerStep candidates. With more candidates they are scaled up, so that the
-// load on the API server stays the same.
+// The timings are multiplied by 2 for more than candidatesPerStep candidates, by 3 for more than twice as many, and so
+// on. This keeps the load on the API server constant.
 const (
 	candidatesPerStep = 100
 	leaseDuration     = 11 * time.Second
-	renewDeadline     = 7 * time.Second // a leader that cannot reach the API stops after this plus retryPeriod
+	renewDeadline     = 7 * time.Second // a leader that cannot renew the Lease stops after this plus retryPeriod
 	retryPeriod       = 2 * time.Second
 
 	candidacyPollInterval = 250 * time.Millisecond // how often a non-candidate checks whether it has become one
@@ -36,8 +36,8 @@ type Election struct {
 	Client   kubernetes.Interface
 	Lease    model.ObjectName // the Lease that records the leader
 	Identity string           // identifies this process in the Lease, such as by its node name
-	// CandidateCount returns the number of candidates, or 0 if this process is not one. It is called often. If the number
-	// drops so far that a shorter lease is enough, the leader resigns. Other changes do not affect the leader.
+	// CandidateCount returns the number of candidates, or 0 if this process is not one. It is called often. Larger counts
+	// lengthen the lease; see resignIfLeaseTooLong for when the count drops.
 	CandidateCount func() int
 }
 
@@ -61,8 +61,9 @@ func (e Election) timeScale() time.Duration {
 	return time.Duration((e.CandidateCount() + candidatesPerStep - 1) / candidatesPerStep)
 }
 
-// runElection waits until this process is the leader, and then calls lead until it loses the lease or ctx is canceled.
-// It stops waiting if timeScale no longer returns scale.
+// runElection waits until this process is the leader, and then runs lead until the lease is lost or ctx is canceled.
+// All timings are multiplied by scale. If the scale changes while it waits, it returns so that the caller can start
+// over.
 func (e Election) runElection(ctx context.Context, scale time.Duration, lead func(context.Context)) error {
 	lock := &resourcelock.LeaseLock{
 		Client:     NewLeaseClient(e.Client),
@@ -129,8 +130,8 @@ func (e Election) awaitLeadership(
 	}
 }
 
-// resignIfLeaseTooLong calls resign when the time scale drops below its value at the election. Otherwise, if this
-// leader's node failed, the remaining candidates would have to wait for its long lease to expire.
+// resignIfLeaseTooLong calls resign once so few candidates are left that a shorter lease would do. The leader cannot
+// shorten its lease, and a long one delays the failover if the leader's node fails.
 func (e Election) resignIfLeaseTooLong(ctx context.Context, scale time.Duration, resign func()) {
 	for scale > 1 && wake.Sleep(ctx, retryPeriod) == nil {
 		if e.timeScale() < scale {

@@ -12,8 +12,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// NewLeaseClient returns a client that can create Leases even if RBAC limits the account to specific Lease names. This
-// is needed because Argo CD does not apply the Leases in the chart.
+// NewLeaseClient returns a client that can create Leases even if RBAC limits the account to specific Lease names.
+// minato's Helm chart contains the Leases, but Argo CD does not apply them.
 func NewLeaseClient(client kubernetes.Interface) typed.LeasesGetter {
 	return fallbackLeasesGetter{client.CoordinationV1()}
 }
@@ -26,8 +26,8 @@ func (n fallbackLeasesGetter) Leases(namespace string) typed.LeaseInterface {
 
 type fallbackLeaseClient struct{ typed.LeaseInterface }
 
-// Create falls back to an update if creating is forbidden, because an update has the name in its URL, where RBAC can
-// match it. Without a resourceVersion, the API accepts the update only if the Lease does not exist.
+// Create falls back to Update if RBAC forbids the creation. A rule with resourceNames never allows a create, but does
+// allow an update. An update without a resourceVersion creates the Lease, and fails if it already exists.
 func (c fallbackLeaseClient) Create(ctx context.Context, l *coordinationv1.Lease,
 	o metav1.CreateOptions) (*coordinationv1.Lease, error) {
 	created, err := c.LeaseInterface.Create(kube.MarkOptional(ctx), l, o)

@@ -18,8 +18,8 @@ func (e Election) AcquireLock(ctx context.Context) (done func(), err error) {
 		return func() {}, err
 	}
 
-	// The election outlives ctx, and ends only when done is called. won ends when the Lease is acquired, the election
-	// fails, or ctx is canceled.
+	// The election must outlive ctx, because the Lease is held until done is called. The context won is canceled as soon
+	// as the Lease is acquired, the election fails, or ctx is canceled.
 	electionCtx, resign := context.WithCancel(context.WithoutCancel(ctx))
 	won, win := context.WithCancel(ctx)
 	var running sync.WaitGroup

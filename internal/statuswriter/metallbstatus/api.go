@@ -40,7 +40,7 @@ func (kw *kindWriter) forEachObject(ctx context.Context, yield func(statusObject
 		for _, u := range page.Items {
 			var o statusObject
 			if runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &o) != nil {
-				o = statusObject{Metadata: metadata{Name: u.GetName()}} // an object that cannot be decoded counts as stale
+				o = statusObject{Metadata: metadata{Name: u.GetName()}} // keep only the name, so that the caller deletes the object
 			}
 			yield(o)
 		}

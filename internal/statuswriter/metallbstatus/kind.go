@@ -14,7 +14,7 @@ import (
 	"minato/internal/model"
 )
 
-// The labels by which users, and MetalLB, select the objects.
+// MetalLB's labels on status objects, which users and MetalLB itself select by.
 const (
 	nodeLabel             = "metallb.io/node"
 	serviceNameLabel      = "metallb.io/service-name"
@@ -24,9 +24,9 @@ const (
 // statusKind describes one of the two kinds that this package writes: ServiceL2Status or ServiceBGPStatus.
 type statusKind struct {
 	name, plural, namePrefix string
-	// appliesToAddress reports whether an announced address gets objects of this kind.
+	// appliesToAddress reports whether an address is announced with this kind's protocol: layer 2 or BGP.
 	appliesToAddress func(*announce.Announcement) bool
-	// appliesToPool reports whether the addresses of a pool can get objects of this kind.
+	// appliesToPool reports whether a pool's addresses can be announced with that protocol.
 	appliesToPool func(model.Pool) bool
 	// announcingNodes yields each node that announces the addresses of a Service, with its interfaces or its peers.
 	announcingNodes func(*model.Snapshot, []*announce.Announcement) iter.Seq2[string, []string]
@@ -94,7 +94,7 @@ func peersOfNode(s *model.Snapshot, node string, announcements []*announce.Annou
 	return slices.Compact(peers)
 }
 
-// announcementsOf returns the announcements of a Service that get objects of this kind. svc may be nil.
+// announcementsOf returns the announcements of a Service that use this kind's protocol. svc may be nil.
 func (k statusKind) announcementsOf(svc *model.Service, plan *announce.Plan) (announcements []*announce.Announcement) {
 	if svc == nil || svc.Type != model.TypeLoadBalancer {
 		return nil
@@ -125,7 +125,6 @@ type metadata struct {
 	Labels map[string]string `json:"labels"`
 }
 
-// objectStatus is the status of an object.
 type objectStatus struct {
 	Node             string          `json:"node"`
 	ServiceName      string          `json:"serviceName"`

@@ -17,7 +17,7 @@ import (
 	"minato/internal/model"
 )
 
-// kindWriter tracks and writes the objects of one kind.
+// kindWriter writes either all ServiceL2Status objects or all ServiceBGPStatus objects.
 type kindWriter struct {
 	statusKind
 	cfg     Config
@@ -25,7 +25,7 @@ type kindWriter struct {
 
 	objectsByService map[model.ServiceName][]knownObject // nil until the objects were listed
 	objectCount      int                                 // number of objects in objectsByService
-	staleNames       []string                            // objects to delete that are not in objectsByService
+	staleNames       []string                            // names of listed objects that minato did not write completely
 	queue            []model.ServiceName                 // Services whose objects may differ from the plan
 	queued           map[model.ServiceName]bool
 	atObjectLimit    bool // an object was left out because of MaxObjects
@@ -67,7 +67,8 @@ func (kw *kindWriter) relistIfDue(ctx context.Context, s *model.Snapshot) {
 	kw.objectsByService = map[model.ServiceName][]knownObject{}
 	err := kw.forEachObject(ctx, func(o statusObject) {
 		service := model.ServiceName{Namespace: o.Status.ServiceNamespace, Name: o.Status.ServiceName}
-		// The name does not match the status, so MetalLB wrote the object, or its status was never written.
+		// minato derives the name from the Service and node in the status. A different name means that MetalLB wrote the
+		// object, or that its status is missing, so delete the object.
 		if o.Metadata.Name != kw.objectName(service, o.Status.Node) {
 			kw.staleNames = append(kw.staleNames, o.Metadata.Name)
 			return
@@ -112,8 +113,8 @@ func (kw *kindWriter) enqueueServicesOf(announcements ...*announce.Announcement)
 	}
 }
 
-// enqueueChangedOnNode queues the Services whose routes on one node differ from their objects. It ignores the other
-// nodes, so that a node change does not cost O(Services × nodes).
+// enqueueChangedOnNode queues the Services whose BGP peers on one node differ from those in their status object. It
+// ignores the other nodes, so that a node change does not cost O(Services × nodes).
 func (kw *kindWriter) enqueueChangedOnNode(node string, s *model.Snapshot, plan *announce.Plan) {
 	for svc := range s.Services() {
 		i := kw.indexOfNode(svc.Name, node)
@@ -135,7 +136,6 @@ func (kw *kindWriter) indexOfNode(service model.ServiceName, node string) int {
 // errWriteDeferred means that a write cannot be sent now, usually because of the rate limit.
 var errWriteDeferred = errors.New("too many writes")
 
-// rateLimitDelay is how long to wait before continuing when the rate limit has deferred a write.
 const rateLimitDelay = 200 * time.Millisecond
 
 // processQueue deletes stale objects and reconciles queued Services as far as the rate limit allows. It returns the
@@ -147,7 +147,7 @@ func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan 
 		case len(kw.staleNames) > 0: // delete these first, because their names may be needed again
 			err = kw.writeIfAllowed(ctx, func() error { return kw.delete(ctx, kw.staleNames[0]) })
 			if err != errWriteDeferred {
-				kw.staleNames = kw.staleNames[1:] // after a failure, the next list finds it again
+				kw.staleNames = kw.staleNames[1:] // if the deletion failed, the next relist finds the object again
 			}
 		case len(kw.queue) > 0:
 			service := kw.queue[0]
@@ -156,7 +156,6 @@ func (kw *kindWriter) processQueue(ctx context.Context, s *model.Snapshot, plan 
 				kw.queue = kw.queue[1:]
 				delete(kw.queued, service)
 			}
-			// Retry the Service, unless the API has rejected its object as invalid.
 			if err != nil && !apierrors.IsInvalid(err) {
 				kw.enqueue(service)
 			}
@@ -212,7 +211,6 @@ func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *an
 		kw.forgetObject(service, known.node)
 	}
 
-	// Create the missing objects (i < 0) while there is room, and update the changed ones.
 	for node, details := range wanted {
 		i := kw.indexOfNode(service, node)
 		switch {
@@ -228,7 +226,6 @@ func (kw *kindWriter) reconcile(ctx context.Context, s *model.Snapshot, plan *an
 	return nil
 }
 
-// createOrUpdate creates the object for a Service and a node if it is missing, and writes its status.
 func (kw *kindWriter) createOrUpdate(
 	ctx context.Context, service model.ServiceName, node string, details []string,
 ) error {
@@ -263,8 +260,8 @@ func (kw *kindWriter) forgetObject(service model.ServiceName, node string) {
 	kw.objectCount--
 }
 
-// handleFailure backs off, because the cause of an error most likely affects all objects. An invalid object is only
-// skipped. Each reason is logged once, and only if a pool uses this kind.
+// handleFailure pauses all writes, because an error most likely affects every object. The exception is an object
+// rejected as invalid. Each API error reason is logged once, and only if a pool uses this kind's protocol.
 func (kw *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err error) {
 	if !apierrors.IsInvalid(err) {
 		kw.retryDelay = min(max(2*kw.retryDelay, kw.cfg.RetryDelay), 60*kw.cfg.RetryDelay)
@@ -286,7 +283,7 @@ func (kw *kindWriter) handleFailure(ctx context.Context, s *model.Snapshot, err 
 	kw.cfg.Log.Warn(text+"; addresses work without them", "namespace", kw.cfg.Namespace, "error", err)
 }
 
-// setAtObjectLimit shows or clears the finding that MaxObjects has been reached.
+// setAtObjectLimit shows or clears the warning that MaxObjects has been reached.
 func (kw *kindWriter) setAtObjectLimit(full bool) {
 	if full == kw.atObjectLimit {
 		return

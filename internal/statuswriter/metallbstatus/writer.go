@@ -31,11 +31,11 @@ type Config struct {
 	RelistInterval  time.Duration // default 30 min
 }
 
-// Writer keeps the objects of both kinds in sync with the plan from package announce.
+// Writer keeps the ServiceL2Status and ServiceBGPStatus objects in sync with the nodes that announce each address.
 type Writer struct {
 	cfg     Config
 	l2, bgp *kindWriter
-	// lastSnapshot and plan are nil while neither kind can be written, to save memory.
+	// lastSnapshot and plan are nil while no status objects can be written, to save memory.
 	lastSnapshot *model.Snapshot
 	plan         *announce.Plan
 }
@@ -61,12 +61,12 @@ func (w *Writer) Run(ctx context.Context) error {
 	ctx = kube.MarkOptional(ctx)
 	kinds := []*kindWriter{w.l2, w.bgp}
 	return w.cfg.WatchSnapshots(ctx, nil, func(s *model.Snapshot, _ bool) time.Duration {
-		if l := s.LoadBalancing; l == nil || l.OtherLoadBalancer != "" { // MetalLB writes these objects itself
+		if l := s.LoadBalancing; l == nil || l.OtherLoadBalancer != "" { // load balancing is off, or left to MetalLB
 			w.reset()
 			return 0
 		}
 
-		slices.Reverse(kinds) // alternate the order, because the kinds share the rate limit
+		slices.Reverse(kinds) // alternate between layer 2 and BGP, which share one rate limit
 		for _, kind := range kinds {
 			kind.relistIfDue(ctx, s)
 		}
@@ -86,7 +86,7 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 	last := w.lastSnapshot
 	oldPlan := w.plan
 	switch {
-	case w.l2.objectsByService == nil && w.bgp.objectsByService == nil: // neither kind could be listed, so free the plan
+	case w.l2.objectsByService == nil && w.bgp.objectsByService == nil: // both lists failed, so the plan is not needed
 		w.lastSnapshot, w.plan = nil, nil
 		return
 	case oldPlan == nil: // relistIfDue has already queued all Services
@@ -103,7 +103,7 @@ func (w *Writer) updatePlan(s *model.Snapshot) {
 		}
 	})
 
-	// The empty node name leaves out changes of single nodes, which are handled below.
+	// Passing no node name yields only the route changes that affect all nodes. Single nodes are handled below.
 	w.plan.DiffRoutes(oldPlan, "", func(a netip.Addr, new *announce.Announcement) {
 		if old := oldPlan.Lookup(a); !new.SameAdvertisers(old) {
 			w.bgp.enqueueServicesOf(old, new)

@@ -17,8 +17,8 @@ type ProxyNode[P comparable] struct {
 }
 
 // ProxyNodes returns the nodes that should be the endpoints of a proxy Service. listens returns the ports of a node's
-// proxy, or the zero value if it has none. NotReady nodes are used only if no node is Ready, as after the machine was
-// suspended.
+// proxy, or the zero value if it has none. NotReady nodes are used only if no node is Ready, which happens after the
+// machine wakes from suspend.
 //
 // While a proxy is starting, its ports are unknown and are taken from previous. Otherwise the Service would lose all
 // endpoints at every restart, and its address would move from node to node.

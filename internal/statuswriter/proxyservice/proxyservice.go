@@ -27,9 +27,8 @@ type Writer struct {
 	RateLimiter  flowcontrol.RateLimiter // takes one token per object
 }
 
-// Write reads the Service named like initial, lets mutate change it, and writes it if it differs. If the Service does
-// not exist, mutate gets a copy of initial. If mutate returns false, nothing is written. sent reports whether a write
-// was attempted.
+// Write creates or updates a Service. It passes mutate the live Service, or a copy of initial if there is none, and
+// writes the result unless it is unchanged or mutate returns false. sent reports whether a write was attempted.
 func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	mutate func(*corev1.Service) bool) (sent bool, err error) {
 	if err := w.RateLimiter.Wait(ctx); err != nil {
@@ -61,8 +60,8 @@ func (w Writer) Write(ctx context.Context, initial *corev1.Service,
 	return true, err
 }
 
-// Delete deletes a Service if owns returns true for it. It deletes the EndpointSlices first, because snapshots do not
-// show slices without their Service.
+// Delete deletes a Service and the named EndpointSlices, if owns returns true for the Service. The slices go first:
+// once the Service is gone, snapshots no longer show them, so a failed deletion could not be retried.
 func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames []string,
 	owns func(*corev1.Service) bool) error {
 	if err := w.RateLimiter.Wait(ctx); err != nil {
@@ -85,7 +84,8 @@ func (w Writer) Delete(ctx context.Context, name model.ServiceName, sliceNames [
 	return nil
 }
 
-// IsWriteConflict reports whether a write failed because another write came first. A snapshot with that write follows.
+// IsWriteConflict reports whether a write failed because of a concurrent write. That other write will produce a new
+// snapshot, and so another reconcile.
 func IsWriteConflict(err error) bool {
 	return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err)
 }

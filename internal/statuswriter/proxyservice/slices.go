@@ -70,8 +70,8 @@ func IsSliceUpToDate(have *model.BackendSlice, want *discoveryv1.EndpointSlice) 
 		slices.EqualFunc(have.Backends, converted.Slice.Backends, isBackendUpToDate)
 }
 
-// isBackendUpToDate reports whether a backend matches the wanted one, as far as the API can store it. An API server
-// that does not support node hints leaves the hints empty, and writing them again would change nothing.
+// isBackendUpToDate reports whether an endpoint matches the wanted one. It ignores node hints that an older API server
+// has dropped, because writing them again would change nothing.
 func isBackendUpToDate(have, want model.Backend) bool {
 	hintsDropped := have.Hints != nil && len(have.ForNodes()) == 0 && len(have.ForZones()) == 0
 	if hintsDropped && want.Hints != nil {
@@ -98,7 +98,7 @@ func (w Writer) writeSlice(ctx context.Context, slice *discoveryv1.EndpointSlice
 	current, ok := source.ConvertEndpointSlice(live)
 	attached := ok && current.Service.Name == slice.Labels[discoveryv1.LabelServiceName] && !current.HiddenFromProxies
 	if attached && IsSliceUpToDate(current.Slice, slice) {
-		return nil // the snapshot is older than the last write
+		return nil // already written, but the snapshot does not show it yet
 	}
 
 	slice.ResourceVersion = live.ResourceVersion

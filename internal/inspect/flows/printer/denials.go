@@ -19,7 +19,8 @@ const (
 	maxDenialsPerPoll = 50
 )
 
-// listDenials returns the sorted denials for the selected nodes and Service, and the nodes whose list is incomplete.
+// listDenials returns the sorted NetworkPolicy denials for the selected nodes and Service. missed names the nodes that
+// could not record all their denials.
 func (p *printer) listDenials() (denials []netpol.Denial, missed []string) {
 	if p.Denials == nil {
 		return nil, nil
@@ -61,8 +62,8 @@ func (p *printer) printDenials(event string, denials []netpol.Denial, missed []s
 	return p.writeErr
 }
 
-// watchDenials prints each denial whose packet count has changed, until ctx is done or the reader has gone. denials is
-// the list from before the watch began.
+// watchDenials prints each denial whose packet count has changed, until ctx is done or writing fails. denials holds the
+// initial counts.
 func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 	type key struct {
 		node      string
@@ -80,7 +81,7 @@ func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 			packetsBefore[keyOf(d)] = d.Packets
 		}
 
-		// Report a node as missed when its list becomes incomplete, not at every poll.
+		// Warn only once that a node has lost denials, rather than at every poll.
 		wasIncomplete := incomplete
 		denials, incomplete = p.listDenials()
 		missed := slices.DeleteFunc(slices.Clone(incomplete), func(node string) bool {
@@ -90,7 +91,7 @@ func (p *printer) watchDenials(ctx context.Context, denials []netpol.Denial) {
 		changed := slices.DeleteFunc(slices.Clone(denials), func(d netpol.Denial) bool {
 			return packetsBefore[keyOf(d)] == d.Packets
 		})
-		// Denials beyond the limit are not printed, so report their nodes as missed too.
+		// Only maxDenialsPerPoll denials are printed. For the rest, warn that their node has lost events.
 		for _, d := range changed[min(len(changed), maxDenialsPerPoll):] {
 			missed = append(missed, d.Node)
 		}

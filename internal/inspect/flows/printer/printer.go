@@ -16,10 +16,10 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Node tracks connections; node.Node is one.
+// Node is a node whose conntrack entries can be listed and watched. node.Node implements it.
 type Node interface {
 	Name() string
-	Snapshot() *model.Snapshot // as the node sees it
+	Snapshot() *model.Snapshot // returns the snapshot that this node uses
 	Flows(ctx context.Context, yield func(flows.ConntrackEntry) error) error
 	WatchFlows(ctx context.Context, yield func(event string, t flows.ConntrackEntry), missed func()) error
 	Ending(model.Connection) model.ScheduledClose
@@ -30,27 +30,26 @@ type Node interface {
 type Config struct {
 	Nodes             []Node
 	Snapshot          func() *model.Snapshot     // returns the newest snapshot
-	NodeLocalServices map[model.ServiceName]bool // Services that the nodes answer by themselves
-	ServiceFilter     model.ServiceName          // the zero name selects all Services
+	NodeLocalServices map[model.ServiceName]bool // Services that each node serves locally, without endpoints
+	ServiceFilter     model.ServiceName          // if set, only this Service's connections are printed
 	PodNames          map[netip.Addr]string      // names of pods that are clients
 	Output            string                     // controlsocket.OutputText, or a format that prints one object per line
 	// Watch prints connections as they begin and end, until the context is done or writing fails.
 	Watch bool
 
-	// Denials returns what NetworkPolicies have denied lately, and the nodes whose list is incomplete. It may be nil.
+	// Denials returns the recent NetworkPolicy denials, and the nodes that could not record all of theirs. It may be nil.
 	Denials    func() (all []netpol.Denial, missed []string)
 	PolicyMode netpol.Mode
 }
 
-// printer writes flows as they come.
 type printer struct {
 	Config
 
-	mu              sync.Mutex // guards the fields below: all nodes are watched at the same time
+	mu              sync.Mutex // guards the fields below, because each node has its own goroutines
 	out             *Writer
-	writeErr        error // the last write error; it means that the reader has gone
+	writeErr        error // once set, no more connections are printed
 	index           *flows.Index
-	indexedSnapshot *model.Snapshot // the snapshot that index was built from
+	indexedSnapshot *model.Snapshot
 	indexedAt       time.Time
 }
 
@@ -132,7 +131,8 @@ func (p *printer) watch(ctx context.Context) error {
 	return nil
 }
 
-// watchClosedByMinato polls for connections that minato has closed and prints them. The kernel's own event lacks the reason.
+// watchClosedByMinato polls for connections that minato has closed, and prints them. Conntrack also reports their end,
+// but not why they were closed.
 func (p *printer) watchClosedByMinato(ctx context.Context, n Node) {
 	last := time.Now()
 	for wake.Sleep(ctx, pollInterval) == nil {
@@ -148,7 +148,7 @@ func (p *printer) watchClosedByMinato(ctx context.Context, n Node) {
 	}
 }
 
-// printEntry writes a connection, unless it belongs to no Service. It returns an error if the reader has gone.
+// printEntry writes a connection, unless it belongs to no Service. It returns an error once a write has failed.
 func (p *printer) printEntry(node Node, event string, entry flows.ConntrackEntry) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -192,7 +192,6 @@ func (p *printer) refreshIndex() *model.Snapshot {
 	return p.indexedSnapshot
 }
 
-// printLostEvents reports that events of a node were lost.
 func (p *printer) printLostEvents(n Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -36,7 +36,6 @@ func (w *Writer) Begin() error {
 	return w.table.Flush()
 }
 
-// WriteFlow writes a connection.
 func (w *Writer) WriteFlow(f flows.Flow) error {
 	if w.table != nil {
 		return w.table.Print(f)

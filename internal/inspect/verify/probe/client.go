@@ -64,7 +64,6 @@ type Observation struct {
 // Dialer opens the connection of a probe.
 type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
-// maxConcurrentProbes limits how many probes one client runs at once.
 const maxConcurrentProbes = 128
 
 // Observe runs probes in parallel, and returns their observations in the same order. timeout applies to each
@@ -151,11 +150,12 @@ func (p Probe) runOnce(ctx context.Context, dial Dialer, timeout time.Duration, 
 // StatusAnswer formats an HTTP status as an element of Observation.Answers.
 func StatusAnswer(status int) string { return "status " + strconv.Itoa(status) }
 
-// exchangeUDP sends the padded greeting and returns the reply.
+// exchangeUDP sends a query to a probe server and returns the reply.
 func exchangeUDP(c net.Conn) ([]byte, error) {
 	b := make([]byte, querySize)
 	copy(b, greeting)
-	// A local firewall rule causes EPERM whether it drops or rejects the packet. Only the read tells the two apart.
+	// Ignore EPERM, which the local firewall causes both for DROP and for REJECT. The read below then times out or is
+	// refused.
 	if _, err := c.Write(b); err != nil && !errors.Is(err, syscall.EPERM) {
 		return nil, err
 	}

@@ -49,7 +49,7 @@ func HandleRequest(ctx context.Context, in io.Reader, out io.Writer) error {
 			return err
 		}
 		resolver, err := dns.ClientConfigFromFile("/etc/resolv.conf")
-		if err == nil && len(resolver.Servers) > 0 { // otherwise the caller reports that there is no DNS
+		if err == nil && len(resolver.Servers) > 0 { // without a name server, `minato verify` fails the DNS probes
 			resp.Nameserver = net.JoinHostPort(resolver.Servers[0], resolver.Port)
 			resp.Domain = clusterDomain(resolver.Search)
 		}
@@ -78,7 +78,7 @@ func InterfaceAddrs() (result []InterfaceAddr, err error) {
 		if l.Name == "kube-ipvs0" || l.Name == "nodelocaldns" || l.Flags&net.FlagUp == 0 {
 			continue
 		}
-		addrs, _ := l.Addrs() // a pod's interface may have been deleted meanwhile
+		addrs, _ := l.Addrs() // ignore errors: a pod's veth may have just been deleted
 		for _, a := range addrs {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
 				result = append(result, InterfaceAddr{Name: l.Name, Address: p.Addr()})

@@ -24,8 +24,8 @@ type probeReply struct {
 	Source netip.Addr `json:"source"`
 }
 
-// A UDP query is the greeting, padded to querySize. A reply is never longer than its query, so the server cannot
-// amplify traffic. Replies do not start with the greeting, so two servers cannot be made to loop.
+// A UDP query is the text greeting, padded to querySize bytes. The padding keeps replies shorter than queries, which
+// prevents amplification attacks. Replies lack the greeting, so two servers cannot answer each other forever.
 const (
 	greeting  = "minato-probe"
 	querySize = 512
@@ -97,7 +97,7 @@ func serveUDP(ctx context.Context, c *net.UDPConn, pod string) error {
 		answer, err := json.Marshal(probeReply{Pod: pod, Source: peer.Addr().Unmap()})
 		// Never reply with more bytes than the query had, so that the server cannot amplify traffic.
 		if err == nil && len(answer) <= n && bytes.HasPrefix(query[:n], []byte(greeting)) {
-			_, _ = c.WriteToUDPAddrPort(answer, peer) // the client reports a lost answer
+			_, _ = c.WriteToUDPAddrPort(answer, peer) // if this fails, the client reports a timeout
 		}
 	}
 }
