@@ -19,7 +19,9 @@ type statusDecision struct {
 
 // decideClassStatus returns the status for the Ingresses of a class that has its own Service. It never falls back to
 // node addresses. If the Service has no address yet, wait is how much longer it may take.
-func (w *IngressWriter) decideClassStatus(s *model.Snapshot, class string) (decision statusDecision, wait time.Duration) {
+func (w *IngressWriter) decideClassStatus(
+	s *model.Snapshot, class string,
+) (decision statusDecision, wait time.Duration) {
 	name := model.ClassService(class)
 	svc := s.Service(name)
 	decision.noAddressReason = w.plan.UnreachableReason(class)
