@@ -12,17 +12,17 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// addons updates the settings through which the Kubernetes distribution manages kube-proxy and CoreDNS.
-type addons struct{ *env }
+// addonSettings updates the settings through which the Kubernetes distribution manages kube-proxy and CoreDNS.
+type addonSettings struct{ *env }
 
 // editableKubeadmConfig returns the cluster's kubeadm configuration, and whether add-ons can be disabled in it.
-func (a addons) editableKubeadmConfig() (kubeadm.Config, bool) {
+func (a addonSettings) editableKubeadmConfig() (kubeadm.Config, bool) {
 	data := a.cluster.ConfigMaps.Data(preflight.SystemNamespace, kubeadm.ConfigMapName)
 	config, err := kubeadm.Parse(data[kubeadm.ConfigMapKey])
 	return config, err == nil && config.CanDisable()
 }
 
-func (a addons) isDisabled(component preflight.Component) bool {
+func (a addonSettings) isDisabled(component preflight.Component) bool {
 	config, _ := a.editableKubeadmConfig()
 	return config.IsDisabled(string(component))
 }
@@ -30,7 +30,7 @@ func (a addons) isDisabled(component preflight.Component) bool {
 // setDisabled tells `kubeadm upgrade` whether to skip the kube-proxy or CoreDNS add-on. Enabling restores the exact
 // text of the configuration, unless it was edited since the switch. An add-on that was not disabled by a switch stays
 // disabled: Kubespray, for example, installs its own CoreDNS.
-func (a addons) setDisabled(ctx context.Context, component preflight.Component, disabled bool) error {
+func (a addonSettings) setDisabled(ctx context.Context, component preflight.Component, disabled bool) error {
 	if _, editable := a.editableKubeadmConfig(); !editable || component == preflight.Ingress {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (a addons) setDisabled(ctx context.Context, component preflight.Component, 
 // updateHealthLabels hides the stopped workloads of a component from the distribution's health check, which would wait
 // for their pods, and restores the label of running workloads. Without such a health check the label is left alone,
 // because kubeadm finds CoreDNS by it.
-func (a addons) updateHealthLabels(ctx context.Context, component preflight.Component) error {
+func (a addonSettings) updateHealthLabels(ctx context.Context, component preflight.Component) error {
 	api := a.Client.AppsV1()
 	if !a.cluster.HealthCheckCountsPods() {
 		return nil

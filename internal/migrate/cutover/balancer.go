@@ -23,9 +23,9 @@ import (
 // The label keeps MetalLB's pods off a node, and tells the node's agent to open the sessions. In the shared state,
 // MetalLB's controller allocates the addresses.
 type lbMigration struct {
-	daemonSets  // MetalLB's speakers and frr-k8s
-	controllers []*appsv1.Deployment
-	hasSpeaker  map[string]bool // by node name: whether MetalLB runs pods there when it is enabled
+	daemonSetControl // MetalLB's speakers and frr-k8s
+	controllers      []*appsv1.Deployment
+	hasSpeaker       map[string]bool // by node name: whether MetalLB runs pods there when it is enabled
 }
 
 // planLoadBalancer returns the plan for migrating between MetalLB and the agents, or an error if either is missing.
@@ -44,11 +44,11 @@ func planLoadBalancer(m *migrator) (plan, error) {
 	}
 
 	b := &lbMigration{
-		daemonSets:  daemonSets{migrator: m, sets: sets, exclusionLabel: model.BGPNodeLabel, exclusionValue: "true"},
-		controllers: controllers,
+		daemonSetControl: daemonSetControl{migrator: m, sets: sets, exclusionLabel: model.BGPNodeLabel, exclusionValue: "true"},
+		controllers:      controllers,
 	}
-	p := plan{record: b.recordSessions, runNodeByNode: b.migrateNodes}
-	p.from, p.to = m.orderProviders(provider{name: "MetalLB"}, provider{name: "minato"})
+	p := plan{recordBaseline: b.recordDownSessions, runNodeByNode: b.migrateNodes}
+	p.from, p.to = m.sourceAndTarget(provider{name: "MetalLB"}, provider{name: "minato"})
 	return p, nil
 }
 
@@ -74,7 +74,7 @@ func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) err
 		return runSteps(ctx, b.startController, b.restoreMetalLB)
 	}
 
-	if err := b.enterSharedState(ctx); err != nil {
+	if err := b.prepareNodeHandover(ctx); err != nil {
 		return b.rollBackStep(ctx, entry, nil, err)
 	}
 
@@ -160,7 +160,7 @@ func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes [
 				return err
 			}
 		}
-		return b.setExcluded(ctx, node, direction == Switch)
+		return b.setNodeExcluded(ctx, node, direction == Switch)
 	})
 	if err != nil {
 		return err
@@ -185,8 +185,8 @@ func (b *lbMigration) handOver(ctx context.Context, entry *journalEntry, nodes [
 // awaitAgent waits for a ready agent on a node, so that a speaker is only removed where an agent can replace it.
 func (b *lbMigration) awaitAgent(ctx context.Context, node string) error {
 	agents := proxyWorkload{
-		daemonSets: daemonSets{migrator: b.migrator, sets: b.cluster.Agents()},
-		name:       preflight.AgentName,
+		daemonSetControl: daemonSetControl{migrator: b.migrator, sets: b.cluster.Agents()},
+		name:             preflight.AgentName,
 	}
 	return agents.awaitPod(ctx, node)
 }

@@ -17,15 +17,15 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// enterSharedState configures MetalLB to run only on nodes without the exclusion label. No node is handed over yet.
-func (b *lbMigration) enterSharedState(ctx context.Context) error {
+// prepareNodeHandover configures MetalLB to run only on nodes without the exclusion label. No node is handed over yet.
+func (b *lbMigration) prepareNodeHandover(ctx context.Context) error {
 	if !preflight.AnyRunning(b.sets) {
 		// MetalLB is stopped, so all nodes are minato's. Label them before MetalLB restarts: every agent must see the label
 		// on its node before it sees a MetalLB pod.
 		nodes, err := b.listNodes(ctx)
 		for _, n := range nodes {
 			if err == nil {
-				err = ignoreNotFound(b.setExcluded(ctx, n.Name, true))
+				err = ignoreNotFound(b.setNodeExcluded(ctx, n.Name, true))
 			}
 		}
 		err = errors.Join(err, wake.Sleep(ctx, propagationDelay))
@@ -35,12 +35,12 @@ func (b *lbMigration) enterSharedState(ctx context.Context) error {
 	}
 
 	if b.Direction == Switch {
-		return b.patchDaemonSets(ctx, b.fenceDaemonSet)
+		return b.patchDaemonSets(ctx, b.avoidExcludedNodes)
 	}
 
 	// In a revert, start MetalLB again, but keep it off the labeled nodes.
 	resumeFenced := func(set *appsv1.DaemonSet) error {
-		return errors.Join(resumeDaemonSet(set), b.fenceDaemonSet(set))
+		return errors.Join(resumeDaemonSet(set), b.avoidExcludedNodes(set))
 	}
 	if err := b.patchDaemonSets(ctx, resumeFenced); err != nil {
 		return err
@@ -52,12 +52,12 @@ func (b *lbMigration) enterSharedState(ctx context.Context) error {
 // because the controller writes its certificate there before it becomes ready.
 func (b *lbMigration) startController(ctx context.Context) error {
 	b.logf("loadbalancer: starting MetalLB's controller")
-	hooks := webhooks{b.env}
+	hooks := webhookEditor{b.env}
 	if err := hooks.patchCRD(ctx, preflight.BGPPeersResource, restoreConversionWebhook); err != nil {
 		return err
 	}
 
-	workloads := deployments{b.migrator}
+	workloads := deploymentControl{b.migrator}
 	for _, controller := range b.controllers {
 		_, stoppedBySwitch := controller.Annotations[savedStateAnnotation]
 		// A controller that the user has scaled to zero stays stopped.
@@ -85,7 +85,7 @@ func (b *lbMigration) selectsController(svc *corev1.Service) bool {
 // last, because the agents need them to keep their sessions open while any MetalLB pod runs.
 func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 	b.logf("loadbalancer: stopping MetalLB's controller")
-	hooks := webhooks{b.env}
+	hooks := webhookEditor{b.env}
 	if err := hooks.patchAdmission(ctx, b.selectsController, ignoreFailures); err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 		return err
 	}
 
-	workloads := deployments{b.migrator}
+	workloads := deploymentControl{b.migrator}
 	for _, controller := range b.controllers {
 		if err := workloads.scaleToZero(ctx, controller); err != nil {
 			return err
@@ -149,7 +149,7 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	}
 
 	for _, set := range b.sets {
-		if err := b.markPodsCurrent(ctx, set); err != nil {
+		if err := b.markPodsUpToDate(ctx, set); err != nil {
 			return err
 		}
 	}
@@ -161,12 +161,12 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	return b.patchDaemonSets(ctx, releaseManagedFields)
 }
 
-// markPodsCurrent keeps the DaemonSet controller from replacing the pods that started during the migration, when the
-// template had an extra node affinity (see fenceDaemonSet). It labels them with the current template's revision hash.
-func (b *lbMigration) markPodsCurrent(ctx context.Context, set *appsv1.DaemonSet) error {
+// markPodsUpToDate keeps the DaemonSet controller from replacing the pods that started during the migration, when the
+// template had an extra node affinity (see avoidExcludedNodes). It labels them with the current template's revision hash.
+func (b *lbMigration) markPodsUpToDate(ctx context.Context, set *appsv1.DaemonSet) error {
 	const revisionLabel = appsv1.DefaultDaemonSetUniqueLabelKey
 	fenced := set.DeepCopy()
-	if err := b.fenceDaemonSet(fenced); err != nil {
+	if err := b.avoidExcludedNodes(fenced); err != nil {
 		return err
 	}
 

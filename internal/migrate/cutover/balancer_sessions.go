@@ -30,9 +30,9 @@ var errBGPSession = errors.New("a BGP session does not work")
 // closes the connection immediately.
 const minSessionAge = 2 * time.Second
 
-// recordSessions stores in entry the BGP sessions that are already down before the migration, so that later steps do
+// recordDownSessions stores in entry the BGP sessions that are already down before the migration, so that later steps do
 // not wait for them. It keeps the result of an interrupted run.
-func (b *lbMigration) recordSessions(ctx context.Context, entry *journalEntry) error {
+func (b *lbMigration) recordDownSessions(ctx context.Context, entry *journalEntry) error {
 	if err := b.findSpeakers(ctx); err != nil {
 		return err
 	}

@@ -18,19 +18,19 @@ import (
 	"minato/internal/source/kube"
 )
 
-// exitUsage is the exit code of minato-agent when it is given an unknown flag.
-const exitUsage = 2
+// usageExitCode is the exit code of minato-agent when it is given an unknown flag.
+const usageExitCode = 2
 
-// xtablesLock is the lock file shared by all users of iptables-legacy. They need it because each write replaces a whole
+// xtablesLockPath is the lock file shared by all users of iptables-legacy. They need it because each write replaces a whole
 // table.
-const xtablesLock = "/run/xtables.lock"
+const xtablesLockPath = "/run/xtables.lock"
 
 var errOldImage = errors.New("the image does not know this flag; update minato, or name a newer image with --image")
 
 var errImagePull = errors.New("the node cannot pull the image; name another one with --image")
 
-// cleaner runs temporary pods that remove a proxy's rules from a node, or wait for kube-proxy's rules to appear.
-type cleaner struct {
+// ruleCleaner runs temporary pods that remove a proxy's rules from a node, or wait for kube-proxy's rules to appear.
+type ruleCleaner struct {
 	*env
 	mu             sync.Mutex
 	uncleanedNodes []string // the nodes on which a revert could not remove the agents' rules
@@ -38,7 +38,7 @@ type cleaner struct {
 
 // buildPod returns a host-network pod that runs minato-agent with one flag on a node. The pod uses the agents'
 // namespace and service account, because the cluster already admits such pods there.
-func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
+func (c *ruleCleaner) buildPod(node, flag string) *corev1.Pod {
 	namespace := preflight.SystemNamespace
 	// Copy some settings from the agents' pods. Without agents, an empty spec supplies the defaults.
 	agentSpec := &corev1.PodSpec{Containers: make([]corev1.Container, 1)}
@@ -69,11 +69,11 @@ func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 			Volumes: []corev1.Volume{{
 				Name: "lock",
 				VolumeSource: corev1.VolumeSource{
-					HostPath: &corev1.HostPathVolumeSource{Path: xtablesLock, Type: ptr.To(corev1.HostPathFileOrCreate)},
+					HostPath: &corev1.HostPathVolumeSource{Path: xtablesLockPath, Type: ptr.To(corev1.HostPathFileOrCreate)},
 				},
 			}},
 			Containers: []corev1.Container{{
-				VolumeMounts:             []corev1.VolumeMount{{Name: "lock", MountPath: xtablesLock}},
+				VolumeMounts:             []corev1.VolumeMount{{Name: "lock", MountPath: xtablesLockPath}},
 				Name:                     "cleanup",
 				Image:                    c.helperImage(),
 				Command:                  []string{agentBinary, flag},
@@ -96,7 +96,7 @@ func (c *cleaner) buildPod(node, flag string) *corev1.Pod {
 }
 
 // runCleanupPod runs minato-agent with one flag in a pod on a node, and waits until the pod has succeeded.
-func (c *cleaner) runCleanupPod(ctx context.Context, node, flag string) error {
+func (c *ruleCleaner) runCleanupPod(ctx context.Context, node, flag string) error {
 	pod := c.buildPod(node, flag)
 	api := c.Client.CoreV1().Pods(pod.Namespace)
 	action := "run minato-agent " + flag + " on " + node
@@ -135,7 +135,7 @@ func podFailureError(pod *corev1.Pod) error {
 		if terminated == nil {
 			continue
 		}
-		if terminated.ExitCode == exitUsage {
+		if terminated.ExitCode == usageExitCode {
 			return errOldImage
 		}
 		reason = cmp.Or(strings.TrimSpace(terminated.Message), terminated.Reason)
@@ -143,9 +143,9 @@ func podFailureError(pod *corev1.Pod) error {
 	return fmt.Errorf("the pod failed: %s", reason)
 }
 
-// skipNode records that the agent's rules could not be removed from a node. A node whose agent never started has no
+// recordUncleanedNode records that the agent's rules could not be removed from a node. A node whose agent never started has no
 // such rules, and is not recorded.
-func (c *cleaner) skipNode(node string, cause error) {
+func (c *ruleCleaner) recordUncleanedNode(node string, cause error) {
 	if c.cluster.AgentNeverStarted(node) {
 		c.logf("proxy: the agent on %s has never started, so it has left no rules", node)
 		return
@@ -159,7 +159,7 @@ func (c *cleaner) skipNode(node string, cause error) {
 
 // deleteStalePods deletes the cleanup pods left behind by a killed run. If such a pod started late, it would remove
 // rules that are in use.
-func (c *cleaner) deleteStalePods(ctx context.Context) error {
+func (c *ruleCleaner) deleteStalePods(ctx context.Context) error {
 	api := c.Client.CoreV1().Pods(c.buildPod("", "").Namespace)
 	return c.retry(ctx, "delete the pods of an earlier run", func() error {
 		list, err := api.List(ctx, metav1.ListOptions{LabelSelector: preflight.NameLabel + "=" + fieldManager})

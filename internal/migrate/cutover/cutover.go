@@ -53,10 +53,10 @@ type Config struct {
 // migrator holds the state of one call to Run.
 type migrator struct {
 	*env
-	journal journal
-	addons  addons
-	probes  *probes
-	cleaner *cleaner
+	journal  journal
+	addons   addonSettings
+	verifier *trafficVerifier
+	cleaner  *ruleCleaner
 }
 
 // provider is one implementation of a component, such as kube-proxy or minato's agents.
@@ -77,16 +77,16 @@ func (u migrationUnit) String() string { return strings.TrimSpace(string(u.compo
 // plan holds the steps that migrate one migrationUnit.
 type plan struct {
 	from, to provider
-	// record stores the probe results from before the migration in the journal entry.
-	record func(context.Context, *journalEntry) error
+	// recordBaseline stores the probe results from before the migration in the journal entry.
+	recordBaseline func(context.Context, *journalEntry) error
 	// verify probes again and compares the results with the recorded ones. subject names what is verified in messages.
 	verify func(ctx context.Context, entry *journalEntry, subject string) error
 	// minatoUnavailable is true if minato's pods could not serve again after a failed revert.
 	minatoUnavailable bool
-	// canary migrates a single node or pod, and verifies it.
-	canary func(context.Context, *journalEntry) error
-	// agentRoutes holds the routes of the DNS Services that currently point at the agents.
-	agentRoutes []dnsRoute
+	// runCanary migrates a single node or pod, and verifies it.
+	runCanary func(context.Context, *journalEntry) error
+	// agentDNSRoutes holds the routes of the DNS Services that currently point at the agents.
+	agentDNSRoutes []dnsRoute
 	// setDNSRoutes applies the given routes, and points all other DNS Services at the DNS pods.
 	setDNSRoutes func(context.Context, []dnsRoute) error
 	// runNodeByNode, if set, performs the whole migration, and rolls back only the step that fails.
@@ -103,11 +103,11 @@ func skipDNSRoutes(context.Context, []dnsRoute) error { return nil }
 func Run(ctx context.Context, cfg Config) error {
 	runEnv := &env{Config: cfg}
 	m := &migrator{
-		env:     runEnv,
-		journal: journal{runEnv},
-		addons:  addons{runEnv},
-		probes:  &probes{env: runEnv},
-		cleaner: &cleaner{env: runEnv},
+		env:      runEnv,
+		journal:  journal{runEnv},
+		addons:   addonSettings{runEnv},
+		verifier: &trafficVerifier{env: runEnv},
+		cleaner:  &ruleCleaner{env: runEnv},
 	}
 
 	order := []preflight.Component{preflight.Proxy, preflight.DNS, preflight.LoadBalancer, preflight.Ingress}
@@ -126,7 +126,7 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer unlock()
-	defer m.probes.close(ctx)
+	defer m.verifier.close(ctx)
 
 	for _, unit := range units {
 		if err := m.migrateUnit(ctx, unit); err != nil {
@@ -155,7 +155,7 @@ func (m *migrator) checkPreconditions(ctx context.Context,
 	}
 
 	// Only validate the choice of nodes here. They are chosen again for each unit.
-	if _, err := m.probes.chooseNodes(nil); err != nil {
+	if _, err := m.verifier.chooseNodes(nil); err != nil {
 		return nil, err
 	}
 
@@ -228,8 +228,8 @@ func (m *migrator) buildPlan(unit migrationUnit) (p plan, err error) {
 		p, err = m.planDNS()
 	}
 
-	p.record = m.probes.recordBaseline
-	p.verify = m.probes.verifyAll
+	p.recordBaseline = m.verifier.recordBaseline
+	p.verify = m.verifier.verifyAll
 	return p, err
 }
 
@@ -309,7 +309,7 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, en
 		return p.runNodeByNode(ctx, entry)
 	}
 
-	if err := p.canary(ctx, entry); err != nil {
+	if err := p.runCanary(ctx, entry); err != nil {
 		return err
 	}
 	if err := p.to.start(ctx); err != nil {

@@ -27,11 +27,11 @@ type savedPlacement struct {
 // agentBinary is the path of minato-agent in its image.
 const agentBinary = "/minato-agent"
 
-// daemonSets controls the DaemonSets of one provider, and the nodes on which they run.
-type daemonSets struct {
+// daemonSetControl controls the DaemonSets of one provider, and the nodes on which they run.
+type daemonSetControl struct {
 	*migrator
 	sets []*appsv1.DaemonSet // empty if the provider is not installed or does not run as a DaemonSet
-	// exclusionLabel and exclusionValue form the node label with which fenceDaemonSet keeps a DaemonSet off a node.
+	// exclusionLabel and exclusionValue form the node label with which avoidExcludedNodes keeps a DaemonSet off a node.
 	exclusionLabel, exclusionValue string
 }
 
@@ -50,7 +50,7 @@ func disableRollingUpdate(set *appsv1.DaemonSet) {
 // components get a pod template without the proxy. Any other DaemonSet is kept off nodes with the exclusion label.
 func (p *proxyWorkload) prepareEviction(set *appsv1.DaemonSet) error {
 	if len(p.keptComponents) == 0 || preflight.IsStopped(set) {
-		return p.fenceDaemonSet(set)
+		return p.avoidExcludedNodes(set)
 	}
 
 	disableRollingUpdate(set)
@@ -58,9 +58,9 @@ func (p *proxyWorkload) prepareEviction(set *appsv1.DaemonSet) error {
 	return nil
 }
 
-// fenceDaemonSet adds a node affinity that keeps a DaemonSet off nodes with the exclusion label, so that it can be
+// avoidExcludedNodes adds a node affinity that keeps a DaemonSet off nodes with the exclusion label, so that it can be
 // removed node by node. A stopped DaemonSet is left unchanged.
-func (s *daemonSets) fenceDaemonSet(set *appsv1.DaemonSet) error {
+func (s *daemonSetControl) avoidExcludedNodes(set *appsv1.DaemonSet) error {
 	if preflight.IsStopped(set) {
 		return nil
 	}
@@ -149,7 +149,7 @@ func overrideComponents(container *corev1.Container, components []preflight.Comp
 
 // patchDaemonSets applies change to each DaemonSet, and waits until the DaemonSet controller has observed it. Otherwise
 // the controller might see a later change of node labels first.
-func (s *daemonSets) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
+func (s *daemonSetControl) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
 	for i, set := range s.sets {
 		api := s.Client.AppsV1().DaemonSets(set.Namespace)
 		changed, err := patchObject(ctx, s.env, api, set.Name, change)
@@ -217,7 +217,7 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 	// Either the whole workload leaves the node, or an agent restarts there with its remaining components.
 	leavesNode := len(p.keptComponents) == 0
 	if leavesNode && preflight.AnyRunning(p.sets) {
-		if err := p.setExcluded(ctx, node, true); err != nil {
+		if err := p.setNodeExcluded(ctx, node, true); err != nil {
 			return err
 		}
 	}
@@ -238,8 +238,8 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 	})
 }
 
-// setExcluded sets or removes the exclusion label on a node.
-func (s *daemonSets) setExcluded(ctx context.Context, node string, excluded bool) error {
+// setNodeExcluded sets or removes the exclusion label on a node.
+func (s *daemonSetControl) setNodeExcluded(ctx context.Context, node string, excluded bool) error {
 	return mutateObject(ctx, s.env, s.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
 		delete(n.Labels, s.exclusionLabel)
 		if excluded {
@@ -249,7 +249,7 @@ func (s *daemonSets) setExcluded(ctx context.Context, node string, excluded bool
 }
 
 // unlabelNodes removes the exclusion label from all nodes.
-func (s *daemonSets) unlabelNodes(ctx context.Context) error {
+func (s *daemonSetControl) unlabelNodes(ctx context.Context) error {
 	nodes, err := s.listNodes(ctx)
 	if err != nil {
 		return err
@@ -259,14 +259,14 @@ func (s *daemonSets) unlabelNodes(ctx context.Context) error {
 		if _, labeled := node.Labels[s.exclusionLabel]; !labeled {
 			continue
 		}
-		if err := s.setExcluded(ctx, node.Name, false); ignoreNotFound(err) != nil {
+		if err := s.setNodeExcluded(ctx, node.Name, false); ignoreNotFound(err) != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *daemonSets) listNodes(ctx context.Context) ([]corev1.Node, error) {
+func (s *daemonSetControl) listNodes(ctx context.Context) ([]corev1.Node, error) {
 	list, err := retryValue(ctx, s.env, "list the Nodes", func() (*corev1.NodeList, error) {
 		return s.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	})

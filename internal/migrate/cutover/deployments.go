@@ -14,12 +14,12 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// deployments scales Deployments and waits for their pods.
-type deployments struct{ *migrator }
+// deploymentControl scales Deployments and waits for their pods.
+type deploymentControl struct{ *migrator }
 
 // livePods returns the pods that match selector, except placeholders and pods on nodes that are not Ready. Pods on such
 // nodes may never finish terminating.
-func (d deployments) livePods(ctx context.Context, namespace string,
+func (d deploymentControl) livePods(ctx context.Context, namespace string,
 	selector *metav1.LabelSelector) ([]corev1.Pod, error) {
 	pods, err := d.listPods(ctx, namespace, selector, "")
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool {
@@ -29,7 +29,7 @@ func (d deployments) livePods(ctx context.Context, namespace string,
 }
 
 // isNodeUnready reports whether the named node exists and is not Ready.
-func (d deployments) isNodeUnready(name string) bool {
+func (d deploymentControl) isNodeUnready(name string) bool {
 	return slices.ContainsFunc(d.cluster.Nodes, func(node corev1.Node) bool {
 		return node.Name == name && !preflight.IsNodeReady(&node)
 	})
@@ -37,7 +37,7 @@ func (d deployments) isNodeUnready(name string) bool {
 
 // deploymentPods returns the live pods of a Deployment. CoreDNS's selector also matches minato's DNS pods, so these
 // only count for minato's own Deployment.
-func (d deployments) deploymentPods(ctx context.Context, deployment *appsv1.Deployment) ([]corev1.Pod, error) {
+func (d deploymentControl) deploymentPods(ctx context.Context, deployment *appsv1.Deployment) ([]corev1.Pod, error) {
 	pods, err := d.livePods(ctx, deployment.Namespace, deployment.Spec.Selector)
 	wantMinato := deployment.Name == preflight.DNSName
 	pods = slices.DeleteFunc(pods, func(pod corev1.Pod) bool {
@@ -47,7 +47,7 @@ func (d deployments) deploymentPods(ctx context.Context, deployment *appsv1.Depl
 	return pods, err
 }
 
-func (d deployments) patchDeployment(ctx context.Context, deployment *appsv1.Deployment,
+func (d deploymentControl) patchDeployment(ctx context.Context, deployment *appsv1.Deployment,
 	change func(*appsv1.Deployment) error) error {
 	api := d.Client.AppsV1().Deployments(deployment.Namespace)
 	_, err := patchObject(ctx, d.env, api, deployment.Name, change)
@@ -55,7 +55,7 @@ func (d deployments) patchDeployment(ctx context.Context, deployment *appsv1.Dep
 }
 
 // rollOut applies change to a Deployment, and waits until the rollout is complete.
-func (d deployments) rollOut(
+func (d deploymentControl) rollOut(
 	ctx context.Context, deployment *appsv1.Deployment, change func(*appsv1.Deployment) error,
 ) error {
 	if err := d.patchDeployment(ctx, deployment, change); err != nil {
@@ -67,7 +67,7 @@ func (d deployments) rollOut(
 
 // getDeployment reads the current version of a Deployment from the API. The argument may also be a DaemonSet that was
 // converted by preflight.AsDeployment.
-func (d deployments) getDeployment(ctx context.Context, deployment *appsv1.Deployment) (*appsv1.Deployment, error) {
+func (d deploymentControl) getDeployment(ctx context.Context, deployment *appsv1.Deployment) (*appsv1.Deployment, error) {
 	if deployment.Kind != "DaemonSet" {
 		return d.Client.AppsV1().Deployments(deployment.Namespace).Get(ctx, deployment.Name, metav1.GetOptions{})
 	}
@@ -81,7 +81,7 @@ func (d deployments) getDeployment(ctx context.Context, deployment *appsv1.Deplo
 
 // awaitRollout waits until all pods of a Deployment are updated and ready, and returns one of them. It prefers a pod
 // that already receives DNS queries.
-func (d deployments) awaitRollout(ctx context.Context, deployment *appsv1.Deployment) (*corev1.Pod, error) {
+func (d deploymentControl) awaitRollout(ctx context.Context, deployment *appsv1.Deployment) (*corev1.Pod, error) {
 	action := "wait for " + cmp.Or(deployment.Kind, "Deployment") + " " + deployment.Name
 	return retryValue(ctx, d.env, action, func() (*corev1.Pod, error) {
 		current, err := d.getDeployment(ctx, deployment)
@@ -124,7 +124,7 @@ func isRolloutComplete(deployment *appsv1.Deployment) bool {
 }
 
 // scaleToZero stops a Deployment, and waits until its pods are gone.
-func (d deployments) scaleToZero(ctx context.Context, deployment *appsv1.Deployment) error {
+func (d deploymentControl) scaleToZero(ctx context.Context, deployment *appsv1.Deployment) error {
 	if err := d.patchDeployment(ctx, deployment, zeroReplicas); err != nil {
 		return err
 	}

@@ -17,22 +17,22 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// defaultReplicas is kubeadm's replica count for CoreDNS. A revert uses it if CoreDNS was not stopped by a switch, so
+// defaultCoreDNSReplicas is kubeadm's replica count for CoreDNS. A revert uses it if CoreDNS was not stopped by a switch, so
 // that no count was saved.
-const defaultReplicas = 2
+const defaultCoreDNSReplicas = 2
 
 // dnsMigration migrates cluster DNS between CoreDNS and minato's DNS pods. Pods leave the Service by terminating, never
 // by losing their label, because proxies drop the responses of an endpoint that has disappeared.
 type dnsMigration struct {
-	deployments
+	deploymentControl
 	coreDNS   []*appsv1.Deployment
 	minatoDNS *appsv1.Deployment // nil if it is not installed
 }
 
 // planDNS returns the plan for migrating between CoreDNS and minato's DNS pods, or an error if the target is missing.
 func (m *migrator) planDNS() (plan, error) {
-	d := dnsMigration{deployments: deployments{m}, coreDNS: m.cluster.CoreDNS(), minatoDNS: m.cluster.MinatoDNS()}
-	p := plan{canary: d.canaryMinato, setDNSRoutes: d.setRoutes, advice: d.chartAdvice()}
+	d := dnsMigration{deploymentControl: deploymentControl{m}, coreDNS: m.cluster.CoreDNS(), minatoDNS: m.cluster.MinatoDNS()}
+	p := plan{runCanary: d.runMinatoCanary, setDNSRoutes: d.setRoutes, advice: d.chartAdvice()}
 	switch {
 	case m.Direction == Switch && !d.isMinatoInstalled():
 		return p, errors.New("minato's DNS pods are not installed (Deployment kube-system/minato-dns); " +
@@ -41,13 +41,13 @@ func (m *migrator) planDNS() (plan, error) {
 		return p, errors.New("kube-system has no Deployment of CoreDNS to roll back to; install it, on kubeadm with " +
 			"`kubeadm init phase addon coredns`")
 	case m.Direction == Revert:
-		p.canary = d.canaryCoreDNS
+		p.runCanary = d.runCoreDNSCanary
 	}
 
 	// Remember the Services that send their queries to the agents, so that a rollback can restore them.
 	for _, svc := range m.cluster.DNSServices() {
 		if preflight.SelectsAgents(svc) {
-			p.agentRoutes = append(p.agentRoutes, dnsRoute{
+			p.agentDNSRoutes = append(p.agentDNSRoutes, dnsRoute{
 				Service:      svc.Name,
 				Selector:     svc.Spec.Selector,
 				Ports:        svc.Spec.Ports,
@@ -70,7 +70,7 @@ func (m *migrator) planDNS() (plan, error) {
 		start:      d.startMinato,
 		stop:       d.stopMinato,
 	}
-	p.from, p.to = m.orderProviders(coreDNS, minato)
+	p.from, p.to = m.sourceAndTarget(coreDNS, minato)
 	return p, nil
 }
 
@@ -85,9 +85,9 @@ func (d dnsMigration) isMinatoInstalled() bool {
 // hasDNSLabel reports whether labels contain the label by which the DNS Service selects its pods.
 func hasDNSLabel(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSLabelValue }
 
-// canaryMinato adds the DNS label to one minato pod, so that it receives queries, and verifies the pod. If no network
+// runMinatoCanary adds the DNS label to one minato pod, so that it receives queries, and verifies the pod. If no network
 // policy can depend on the label, the pod is also verified beforehand, so that clients never reach a broken one.
-func (d dnsMigration) canaryMinato(ctx context.Context, entry *journalEntry) error {
+func (d dnsMigration) runMinatoCanary(ctx context.Context, entry *journalEntry) error {
 	// An interrupted revert may have left the Deployment scaled to zero.
 	if err := d.patchDeployment(ctx, d.minatoDNS, restoreReplicas); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (d dnsMigration) canaryMinato(ctx context.Context, entry *journalEntry) err
 	}
 
 	if !d.cluster.MayRestrictTraffic(preflight.SystemNamespace) {
-		if err := d.probes.verifyDNS(ctx, entry, pod); err != nil {
+		if err := d.verifier.verifyDNS(ctx, entry, pod); err != nil {
 			return err
 		}
 	}
@@ -111,7 +111,7 @@ func (d dnsMigration) canaryMinato(ctx context.Context, entry *journalEntry) err
 	if err != nil {
 		return err
 	}
-	return d.probes.verifyDNS(ctx, entry, pod)
+	return d.verifier.verifyDNS(ctx, entry, pod)
 }
 
 // startMinato rolls out the DNS label to all of minato's DNS pods, and makes the DNS Services select them.
@@ -164,13 +164,13 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 	return d.restoreChartObjects(ctx)
 }
 
-// canaryCoreDNS starts one pod of CoreDNS, and verifies it.
-func (d dnsMigration) canaryCoreDNS(ctx context.Context, entry *journalEntry) error {
+// runCoreDNSCanary starts one pod of CoreDNS, and verifies it.
+func (d dnsMigration) runCoreDNSCanary(ctx context.Context, entry *journalEntry) error {
 	d.logf("dns: starting one pod of CoreDNS")
 	err := d.patchDeployment(ctx, d.coreDNS[0], func(deployment *appsv1.Deployment) error {
 		// Start a single pod, and leave a replica count for startCoreDNS to restore.
 		if preflight.Replicas(deployment) == 0 {
-			saveReplicas(deployment, defaultReplicas)
+			saveReplicas(deployment, defaultCoreDNSReplicas)
 			deployment.Spec.Replicas = ptr.To[int32](1)
 		}
 		return nil
@@ -183,14 +183,14 @@ func (d dnsMigration) canaryCoreDNS(ctx context.Context, entry *journalEntry) er
 	if err != nil {
 		return err
 	}
-	return d.probes.verifyDNS(ctx, entry, pod)
+	return d.verifier.verifyDNS(ctx, entry, pod)
 }
 
 // startCoreDNS restores the replica counts of CoreDNS and its autoscalers.
 func (d dnsMigration) startCoreDNS(ctx context.Context) error {
 	d.logf("dns: running all pods of CoreDNS")
 	for _, deployment := range d.coreDNS {
-		if err := d.rollOut(ctx, deployment, restoreReplicasOr(defaultReplicas)); err != nil {
+		if err := d.rollOut(ctx, deployment, restoreReplicasOr(defaultCoreDNSReplicas)); err != nil {
 			return err
 		}
 	}

@@ -16,8 +16,8 @@ type env struct {
 	mu sync.Mutex // serializes writes to Progress
 }
 
-// orderProviders returns the source and the target of the migration, according to its direction.
-func (e *env) orderProviders(old, minato provider) (from, to provider) {
+// sourceAndTarget returns the source and the target of the migration, according to its direction.
+func (e *env) sourceAndTarget(old, minato provider) (from, to provider) {
 	if e.Direction == Switch {
 		return old, minato
 	}

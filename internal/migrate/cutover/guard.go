@@ -14,8 +14,8 @@ import (
 // has a binding.
 const uninstallGuardPolicy = "minato-uninstall"
 
-// bindingName returns the name of the policy binding that exists while minato serves the unit.
-func (u migrationUnit) bindingName() string {
+// guardBindingName returns the name of the policy binding that exists while minato serves the unit.
+func (u migrationUnit) guardBindingName() string {
 	return "minato-serves-" + strings.ReplaceAll(u.String(), " ", "-")
 }
 
@@ -23,7 +23,7 @@ func (u migrationUnit) bindingName() string {
 // or the user lacks the permission, because a switch works without the guard.
 func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) error {
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
-	binding := &admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: unit.bindingName()}}
+	binding := &admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: unit.guardBindingName()}}
 	err := createOrPatch(ctx, j.env, api, binding, func(b *admissionv1.ValidatingAdmissionPolicyBinding) {
 		b.Spec.PolicyName = uninstallGuardPolicy
 		b.Spec.ValidationActions = []admissionv1.ValidationAction{admissionv1.Deny}
@@ -39,7 +39,7 @@ func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) erro
 // done by older releases.
 func (j journal) removeUninstallGuard(ctx context.Context, unit migrationUnit) error {
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
-	name := unit.bindingName()
+	name := unit.guardBindingName()
 	err := j.retry(ctx, "delete "+name, func() error {
 		bindingErr := api.Delete(ctx, name, metav1.DeleteOptions{})
 		chartErr := api.Delete(ctx, name+".chart", metav1.DeleteOptions{})

@@ -32,7 +32,7 @@ const (
 //
 // So if some tool restarts ingress-nginx, both serve traffic and no request fails.
 type ingressMigration struct {
-	deployments
+	deploymentControl
 	*preflight.TakeOver
 }
 
@@ -70,29 +70,29 @@ func planIngress(m *migrator, class string) (plan, error) {
 			"docs/migrate/ingress-nginx.md", class)
 	}
 
-	migration := ingressMigration{deployments: deployments{m}, TakeOver: takeOvers[index]}
-	nginx := nginxPods{migration}
-	minato := minatoPods{migration}
+	migration := ingressMigration{deploymentControl: deploymentControl{m}, TakeOver: takeOvers[index]}
+	nginx := nginxProvider{migration}
+	minato := minatoProvider{migration}
 
 	// The canary step gets the new controller's pods ready, and sends them requests before any client does.
-	comparison := httpComparison{ingressMigration: migration, from: nginx.httpServer(), to: minato.httpServer()}
+	comparison := httpComparison{ingressMigration: migration, from: nginx.controllerPods(), to: minato.controllerPods()}
 	prepare := minato.awaitReady
 	if m.Direction == Revert {
 		comparison.from, comparison.to = comparison.to, comparison.from
-		prepare = nginx.startFenced
+		prepare = nginx.startDeselected
 	}
 
 	p := plan{
-		record:            comparison.recordBaseline,
+		recordBaseline:    comparison.recordBaseline,
 		verify:            comparison.verifyResponses,
 		setDNSRoutes:      skipDNSRoutes,
 		minatoUnavailable: migration.Deployment == nil || migration.Deployment.Status.AvailableReplicas == 0,
 	}
-	p.from, p.to = m.orderProviders(
+	p.from, p.to = m.sourceAndTarget(
 		provider{name: "ingress-nginx", wasServing: !migration.Nginx.Stopped, start: nginx.start, stop: nginx.stop},
 		provider{name: "minato", wasServing: migration.SwitchStarted(), start: minato.start, stop: minato.stop},
 	)
-	p.canary = func(ctx context.Context, entry *journalEntry) error {
+	p.runCanary = func(ctx context.Context, entry *journalEntry) error {
 		if err := prepare(ctx); err != nil {
 			return err
 		}

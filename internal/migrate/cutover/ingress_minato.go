@@ -18,14 +18,14 @@ import (
 	"minato/internal/model"
 )
 
-// minatoPods adds minato's Ingress pods to the Services of ingress-nginx, and removes them again.
-type minatoPods struct{ ingressMigration }
+// minatoProvider adds minato's Ingress pods to the Services of ingress-nginx, and removes them again.
+type minatoProvider struct{ ingressMigration }
 
-func (p minatoPods) httpServer() httpServer {
+func (p minatoProvider) controllerPods() controllerPods {
 	if p.Deployment == nil {
-		return httpServer{}
+		return controllerPods{}
 	}
-	return httpServer{
+	return controllerPods{
 		namespace: p.Deployment.Namespace,
 		selector:  p.Deployment.Spec.Selector,
 		httpPort:  10080,
@@ -33,24 +33,24 @@ func (p minatoPods) httpServer() httpServer {
 	}
 }
 
-func (p minatoPods) awaitReady(ctx context.Context) error {
+func (p minatoProvider) awaitReady(ctx context.Context) error {
 	_, err := p.awaitRollout(ctx, p.Deployment)
 	return err
 }
 
-func (p minatoPods) start(ctx context.Context) error {
+func (p minatoProvider) start(ctx context.Context) error {
 	p.logClassf("pointing the Services of ingress-nginx at the pods of %s", p.Deployment.Name)
-	return runSteps(ctx, p.awaitReady, p.markUsed, p.createRole, p.addSlices, p.awaitPropagation)
+	return runSteps(ctx, p.awaitReady, p.protectNginxObjects, p.createRole, p.addSlices, p.awaitPropagation)
 }
 
-func (p minatoPods) stop(ctx context.Context) error {
+func (p minatoProvider) stop(ctx context.Context) error {
 	p.logClassf("removing minato's pods from the Services")
-	return runSteps(ctx, p.drainEndpoints, p.deleteRole, p.unmarkUsed)
+	return runSteps(ctx, p.drainEndpoints, p.deleteRole, p.unprotectNginxObjects)
 }
 
-// markUsed labels the objects that minato needs even after ingress-nginx is uninstalled. The Services are labeled first
+// protectNginxObjects labels the objects that minato needs even after ingress-nginx is uninstalled. The Services are labeled first
 // and unlabeled last, because a revert finds the class by this label if minato has been uninstalled.
-func (p minatoPods) markUsed(ctx context.Context) error {
+func (p minatoProvider) protectNginxObjects(ctx context.Context) error {
 	mark := func(meta *metav1.ObjectMeta) {
 		metav1.SetMetaDataLabel(meta, preflight.UsedByLabelPrefix+p.Class, "true")
 	}
@@ -60,8 +60,8 @@ func (p minatoPods) markUsed(ctx context.Context) error {
 	return p.patchNamespaceAndConfigMaps(ctx, mark)
 }
 
-// unmarkUsed removes the labels that markUsed added.
-func (p minatoPods) unmarkUsed(ctx context.Context) error {
+// unprotectNginxObjects removes the labels that protectNginxObjects added.
+func (p minatoProvider) unprotectNginxObjects(ctx context.Context) error {
 	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, preflight.UsedByLabelPrefix+p.Class) }
 	if err := p.patchNamespaceAndConfigMaps(ctx, unmark); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (p minatoPods) unmarkUsed(ctx context.Context) error {
 
 // patchNamespaceAndConfigMaps applies change to the metadata of ingress-nginx's namespace and of the ConfigMaps named
 // in its flags. Missing ConfigMaps are skipped.
-func (p minatoPods) patchNamespaceAndConfigMaps(ctx context.Context, change func(*metav1.ObjectMeta)) error {
+func (p minatoProvider) patchNamespaceAndConfigMaps(ctx context.Context, change func(*metav1.ObjectMeta)) error {
 	core := p.Client.CoreV1()
 	err := mutateObject(ctx, p.env, core.Namespaces(), p.nginxNamespace(), func(ns *corev1.Namespace) {
 		change(&ns.ObjectMeta)
@@ -97,7 +97,7 @@ func (p minatoPods) patchNamespaceAndConfigMaps(ctx context.Context, change func
 }
 
 // roleName returns the name of the Role and RoleBinding that createRole creates.
-func (p minatoPods) roleName() string { return "minato-moved-" + p.Class }
+func (p minatoProvider) roleName() string { return "minato-moved-" + p.Class }
 
 // sliceSuffix returns the suffix that is appended to a Service's name to name the EndpointSlice with minato's pods.
 func sliceSuffix(family corev1.IPFamily) string { return "-minato-" + strings.ToLower(string(family)) }
@@ -112,7 +112,7 @@ func ipFamilies(svc *corev1.Service) []corev1.IPFamily {
 
 // createRole creates a Role and RoleBinding that allow minato's pods to patch their own EndpointSlices, and nothing
 // else.
-func (p minatoPods) createRole(ctx context.Context) error {
+func (p minatoProvider) createRole(ctx context.Context) error {
 	rule := rbacv1.PolicyRule{
 		APIGroups: []string{discoveryv1.GroupName},
 		Resources: []string{"endpointslices"},
@@ -147,7 +147,7 @@ func (p minatoPods) createRole(ctx context.Context) error {
 	})
 }
 
-func (p minatoPods) deleteRole(ctx context.Context) error {
+func (p minatoProvider) deleteRole(ctx context.Context) error {
 	api := p.Client.RbacV1()
 	return p.retry(ctx, "delete Role "+p.roleName(), func() error {
 		bindingErr := api.RoleBindings(p.nginxNamespace()).Delete(ctx, p.roleName(), metav1.DeleteOptions{})
@@ -156,15 +156,15 @@ func (p minatoPods) deleteRole(ctx context.Context) error {
 	})
 }
 
-// createClient is the part of a typed Kubernetes client that createOrPatch needs.
-type createClient[T metav1.Object] interface {
+// creatingClient is the part of a typed Kubernetes client that createOrPatch needs.
+type creatingClient[T metav1.Object] interface {
 	patchClient[T]
 	Create(context.Context, T, metav1.CreateOptions) (T, error)
 }
 
 // createOrPatch applies change to obj and creates it. If the object already exists, it applies change to the existing
 // one instead.
-func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createClient[T], obj T, change func(T)) error {
+func createOrPatch[T metav1.Object](ctx context.Context, env *env, api creatingClient[T], obj T, change func(T)) error {
 	change(obj)
 
 	var exists bool
@@ -184,7 +184,7 @@ func createOrPatch[T metav1.Object](ctx context.Context, env *env, api createCli
 
 // addSlices creates empty EndpointSlices for minato's pods, and waits until the pods' leader has filled them. That
 // proves that the leader will also update them when pods are replaced.
-func (p minatoPods) addSlices(ctx context.Context) error {
+func (p minatoProvider) addSlices(ctx context.Context) error {
 	for _, svc := range p.Services {
 		api := p.Client.DiscoveryV1().EndpointSlices(svc.Namespace)
 		ports, _ := p.MapPorts(svc)
@@ -216,7 +216,7 @@ func (p minatoPods) addSlices(ctx context.Context) error {
 
 // drainEndpoints takes over the EndpointSlices from the leader of minato's pods, and marks their endpoints as
 // terminating. It deletes the slices once proxies and load balancers have had time to notice.
-func (p minatoPods) drainEndpoints(ctx context.Context) error {
+func (p minatoProvider) drainEndpoints(ctx context.Context) error {
 	markTerminating := func(slice *discoveryv1.EndpointSlice) {
 		// The leader only updates slices that it manages, so changing the manager freezes the endpoints.
 		metav1.SetMetaDataLabel(&slice.ObjectMeta, discoveryv1.LabelManagedBy, fieldManager)

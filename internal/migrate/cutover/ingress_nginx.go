@@ -18,11 +18,11 @@ import (
 	"minato/internal/model"
 )
 
-// nginxPods starts and stops ingress-nginx.
-type nginxPods struct{ ingressMigration }
+// nginxProvider starts and stops ingress-nginx.
+type nginxProvider struct{ ingressMigration }
 
-func (p nginxPods) httpServer() httpServer {
-	return httpServer{
+func (p nginxProvider) controllerPods() controllerPods {
+	return controllerPods{
 		namespace: p.nginxNamespace(),
 		selector:  p.Nginx.Selector,
 		httpPort:  p.Nginx.Flags.Port("http-port", 80),
@@ -30,11 +30,11 @@ func (p nginxPods) httpServer() httpServer {
 	}
 }
 
-// startFenced starts ingress-nginx. If it was stopped, the Services are first made to select no pods, so that the new
+// startDeselected starts ingress-nginx. If it was stopped, the Services are first made to select no pods, so that the new
 // pods receive no connections yet.
-func (p nginxPods) startFenced(ctx context.Context) error {
+func (p nginxProvider) startDeselected(ctx context.Context) error {
 	if p.Nginx.Stopped {
-		if err := p.fenceServices(ctx); err != nil {
+		if err := p.deselectPods(ctx); err != nil {
 			return err
 		}
 	}
@@ -42,44 +42,44 @@ func (p nginxPods) startFenced(ctx context.Context) error {
 }
 
 // start starts ingress-nginx, and makes its pods endpoints of the Services again.
-func (p nginxPods) start(ctx context.Context) error {
+func (p nginxProvider) start(ctx context.Context) error {
 	p.logClassf("pointing the Services at ingress-nginx")
-	return runSteps(ctx, p.startPods, p.unfenceServices, p.awaitEndpoints, p.deleteLeavingSlices, p.deletePlaceholders,
+	return runSteps(ctx, p.startPods, p.reselectPods, p.awaitEndpoints, p.deleteLeavingSlices, p.deletePlaceholderPods,
 		p.restoreWebhooks, p.awaitPropagation)
 }
 
 // stop removes the ingress-nginx pods from the Services, and only then terminates them. nginx stops listening
 // immediately, while the nodes' proxies would still send it connections.
-func (p nginxPods) stop(ctx context.Context) error {
+func (p nginxProvider) stop(ctx context.Context) error {
 	p.logClassf("stopping ingress-nginx")
-	return runSteps(ctx, p.ignoreWebhookFailures, p.drainEndpoints, p.addPlaceholders, p.stopPods, p.deletePlaceholders,
-		p.unfenceServices)
+	return runSteps(ctx, p.ignoreWebhookFailures, p.drainEndpoints, p.addPlaceholderPods, p.stopPods, p.deletePlaceholderPods,
+		p.reselectPods)
 }
 
-func (p nginxPods) ignoreWebhookFailures(ctx context.Context) error {
-	return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, ignoreFailures)
+func (p nginxProvider) ignoreWebhookFailures(ctx context.Context) error {
+	return webhookEditor{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, ignoreFailures)
 }
 
-func (p nginxPods) restoreWebhooks(ctx context.Context) error {
-	return webhooks{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, restoreFailurePolicy)
+func (p nginxProvider) restoreWebhooks(ctx context.Context) error {
+	return webhookEditor{p.env}.patchAdmission(ctx, p.Nginx.IsSelectedBy, restoreFailurePolicy)
 }
 
-// fenceServices adds a label that no pod has to the selectors of the Services, so that they select no ingress-nginx
+// deselectPods adds a label that no pod has to the selectors of the Services, so that they select no ingress-nginx
 // pod.
-func (p nginxPods) fenceServices(ctx context.Context) error {
+func (p nginxProvider) deselectPods(ctx context.Context) error {
 	return p.patchServices(ctx, func(s *corev1.Service) { s.Spec.Selector[preflight.FenceLabel] = "true" })
 }
 
-func (p nginxPods) unfenceServices(ctx context.Context) error {
+func (p nginxProvider) reselectPods(ctx context.Context) error {
 	return p.patchServices(ctx, func(s *corev1.Service) { delete(s.Spec.Selector, preflight.FenceLabel) })
 }
 
-func (p nginxPods) deleteLeavingSlices(ctx context.Context) error {
-	return p.deleteSlices(ctx, leavingSuffix)
+func (p nginxProvider) deleteLeavingSlices(ctx context.Context) error {
+	return p.deleteSlices(ctx, leavingSliceSuffix)
 }
 
 // awaitEndpoints waits until each Service has an ingress-nginx pod as a ready endpoint.
-func (p nginxPods) awaitEndpoints(ctx context.Context) error {
+func (p nginxProvider) awaitEndpoints(ctx context.Context) error {
 	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
 		if !hasReadySelectedEndpoint(endpointSlices) {
 			return errors.New("no pod of ingress-nginx is a ready endpoint")
@@ -89,7 +89,7 @@ func (p nginxPods) awaitEndpoints(ctx context.Context) error {
 }
 
 // awaitDeselected waits until no Service has an ingress-nginx pod as a ready endpoint.
-func (p nginxPods) awaitDeselected(ctx context.Context) error {
+func (p nginxProvider) awaitDeselected(ctx context.Context) error {
 	return p.retryWithSlices(ctx, "wait for", func(_ *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
 		if hasReadySelectedEndpoint(endpointSlices) {
 			return errors.New("ingress-nginx is still a ready endpoint; a tool may have restored the selector")
@@ -105,7 +105,7 @@ func hasReadySelectedEndpoint(endpointSlices []discoveryv1.EndpointSlice) bool {
 
 // drainEndpoints removes the ingress-nginx pods from the Services, but keeps them as terminating endpoints for a while.
 // With traffic policy Local, a node without a minato pod uses them until the load balancer stops sending it traffic.
-func (p nginxPods) drainEndpoints(ctx context.Context) error {
+func (p nginxProvider) drainEndpoints(ctx context.Context) error {
 	isNonEmpty := func(slice discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }
 	noneStays := func(discoveryv1.Endpoint) bool { return false }
 
@@ -127,12 +127,12 @@ func (p nginxPods) drainEndpoints(ctx context.Context) error {
 		return nil
 	}
 	// Deselect the pods, let the load balancers notice, and only then delete the copies.
-	return runSteps(ctx, p.fenceServices, p.awaitDeselected, p.awaitPropagation, p.deleteLeavingSlices,
+	return runSteps(ctx, p.deselectPods, p.awaitDeselected, p.awaitPropagation, p.deleteLeavingSlices,
 		sleepForPropagation)
 }
 
 // startPods starts the Deployment or DaemonSet of ingress-nginx, and waits until its pods are ready.
-func (p nginxPods) startPods(ctx context.Context) error {
+func (p nginxProvider) startPods(ctx context.Context) error {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		if err := p.rollOut(ctx, d, restoreReplicasOr(1)); err != nil {
 			return err
@@ -169,7 +169,7 @@ func (p nginxPods) startPods(ctx context.Context) error {
 
 // stopPods terminates the ingress-nginx pods, and waits until they are gone. The timeout is extended by their grace
 // period, which they may use up to finish open connections.
-func (p nginxPods) stopPods(ctx context.Context) (err error) {
+func (p nginxProvider) stopPods(ctx context.Context) (err error) {
 	if d, ok := p.Nginx.Object.(*appsv1.Deployment); ok {
 		err = p.patchDeployment(ctx, d, zeroReplicas)
 	} else {
@@ -189,10 +189,10 @@ func (p nginxPods) stopPods(ctx context.Context) (err error) {
 // placeholderLabel marks the placeholder pods, which are never scheduled. Its value is the Ingress class.
 const placeholderLabel = "minato.io/placeholder"
 
-// addPlaceholders creates an unschedulable copy of each ingress-nginx pod, to keep the address in the status of the
+// addPlaceholderPods creates an unschedulable copy of each ingress-nginx pod, to keep the address in the status of the
 // Ingresses. ingress-nginx removes that address on shutdown unless another pod has the same labels, and external-dns
 // would then delete the DNS records.
-func (p nginxPods) addPlaceholders(ctx context.Context) error {
+func (p nginxProvider) addPlaceholderPods(ctx context.Context) error {
 	if p.Nginx.Flags.HasBool("update-status", false) || p.Nginx.Flags.HasBool("update-status-on-shutdown", false) {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 		}
 
 		for _, original := range pods {
-			placeholder := p.buildPlaceholder(&original)
+			placeholder := p.buildPlaceholderPod(&original)
 			_, err := p.Client.CoreV1().Pods(original.Namespace).Create(ctx, placeholder, metav1.CreateOptions{})
 			if err != nil && !apierrors.IsAlreadyExists(err) {
 				return err
@@ -214,8 +214,8 @@ func (p nginxPods) addPlaceholders(ctx context.Context) error {
 	})
 }
 
-// buildPlaceholder returns a pod with the labels of original and a scheduling gate that keeps it from running.
-func (p nginxPods) buildPlaceholder(original *corev1.Pod) *corev1.Pod {
+// buildPlaceholderPod returns a pod with the labels of original and a scheduling gate that keeps it from running.
+func (p nginxProvider) buildPlaceholderPod(original *corev1.Pod) *corev1.Pod {
 	// The owner keeps the pod from being adopted by the workload whose labels it has.
 	owner := metav1.OwnerReference{
 		APIVersion: "v1",
@@ -239,7 +239,7 @@ func (p nginxPods) buildPlaceholder(original *corev1.Pod) *corev1.Pod {
 	return pod
 }
 
-func (p nginxPods) deletePlaceholders(ctx context.Context) error {
+func (p nginxProvider) deletePlaceholderPods(ctx context.Context) error {
 	selector := &metav1.LabelSelector{MatchLabels: map[string]string{placeholderLabel: p.Class}}
 	return p.retry(ctx, "delete the placeholders", func() error {
 		pods, err := p.listPods(ctx, p.nginxNamespace(), selector, "")

@@ -30,8 +30,8 @@ const (
 	unknownHost = "minato-migrate.invalid"
 )
 
-// httpServer identifies the pods of an ingress controller and the ports on which they listen.
-type httpServer struct {
+// controllerPods identifies the pods of an ingress controller and the ports on which they listen.
+type controllerPods struct {
 	namespace           string
 	selector            *metav1.LabelSelector // nil if the controller is not installed
 	httpPort, httpsPort int32
@@ -41,7 +41,7 @@ type httpServer struct {
 // pods, so that the new controller can be verified before it receives client traffic.
 type httpComparison struct {
 	ingressMigration
-	from, to httpServer
+	from, to controllerPods
 }
 
 // probeURLs returns an HTTP and an HTTPS URL for the first path of each Ingress rule. It skips hosts that fail closed
@@ -96,7 +96,7 @@ func firstLiteralPath(rule networkingv1.IngressRule) string {
 var errNoReadyPod = errors.New("no pod is ready")
 
 // sendRequests requests each URL from one ready pod of server, and returns the status codes by URL.
-func (c httpComparison) sendRequests(ctx context.Context, server httpServer, urls []string) (map[string]int, error) {
+func (c httpComparison) sendRequests(ctx context.Context, server controllerPods, urls []string) (map[string]int, error) {
 	if server.selector == nil {
 		return nil, errNoReadyPod
 	}
@@ -177,7 +177,7 @@ func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry
 			c.logf("differs: %s", line)
 		}
 	}
-	return c.probes.reportVerification(subject, "request", regressions)
+	return c.verifier.reportVerification(subject, "request", regressions)
 }
 
 // isWorseStatus reports whether a change of HTTP status is a regression. A new 5xx or missing response always is. In a

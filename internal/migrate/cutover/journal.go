@@ -53,15 +53,15 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 			Direction:     j.Direction,
 			FromServed:    p.from.wasServing,
 			ToServed:      p.to.wasServing,
-			Agents:        p.agentRoutes,
-			AddonDisabled: addons(j).isDisabled(unit.component),
+			Agents:        p.agentDNSRoutes,
+			AddonDisabled: addonSettings(j).isDisabled(unit.component),
 			Down:          entry.Down, // keep this from an interrupted opposite migration, which may have left sessions down
 		}
 	}
 
 	entry.Components = j.Components
 	entry.Classes = j.Classes
-	if err := p.record(ctx, entry); err != nil {
+	if err := p.recordBaseline(ctx, entry); err != nil {
 		return nil, err
 	}
 	if err := j.saveEntry(ctx, unit, entry); err != nil {

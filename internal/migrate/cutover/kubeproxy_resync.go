@@ -11,9 +11,9 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// resyncSlices returns empty EndpointSlices that belong to no real Service. There is one per IP family, because
+// dummyEndpointSlices returns empty EndpointSlices that belong to no real Service. There is one per IP family, because
 // kube-proxy syncs each family separately.
-func resyncSlices() (result []*discoveryv1.EndpointSlice) {
+func dummyEndpointSlices() (result []*discoveryv1.EndpointSlice) {
 	for _, family := range []discoveryv1.AddressType{discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6} {
 		result = append(result, &discoveryv1.EndpointSlice{
 			AddressType: family,
@@ -30,7 +30,7 @@ func resyncSlices() (result []*discoveryv1.EndpointSlice) {
 // these ports after an endpoint change, so this creates and deletes dummy EndpointSlices.
 func (p *proxyWorkload) resyncKubeProxy(ctx context.Context) error {
 	api := p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace)
-	for _, slice := range resyncSlices() {
+	for _, slice := range dummyEndpointSlices() {
 		err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
 			_, err := api.Create(ctx, slice, metav1.CreateOptions{})
 			if apierrors.IsAlreadyExists(err) {
@@ -42,12 +42,12 @@ func (p *proxyWorkload) resyncKubeProxy(ctx context.Context) error {
 			return err
 		}
 	}
-	return p.deleteResyncSlices(ctx)
+	return p.deleteDummySlices(ctx)
 }
 
-func (p *proxyWorkload) deleteResyncSlices(ctx context.Context) error {
+func (p *proxyWorkload) deleteDummySlices(ctx context.Context) error {
 	api := p.Client.DiscoveryV1().EndpointSlices(preflight.SystemNamespace)
-	for _, slice := range resyncSlices() {
+	for _, slice := range dummyEndpointSlices() {
 		err := p.retry(ctx, "delete EndpointSlice "+slice.Name, func() error {
 			return ignoreNotFound(api.Delete(ctx, slice.Name, metav1.DeleteOptions{}))
 		})

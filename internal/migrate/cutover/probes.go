@@ -24,11 +24,11 @@ type Prober interface {
 	Close(context.Context) error
 }
 
-// probes verifies the steps of a migration with real traffic. The probe pods are reused between steps.
-type probes struct {
+// trafficVerifier verifies the steps of a migration with real traffic. The probe pods are reused between steps.
+type trafficVerifier struct {
 	*env
-	session Prober // nil while no probe pods are running
-	nodes   []string
+	prober      Prober // nil while no probe pods are running
+	proberNodes []string
 }
 
 // readyNodes returns the names of the Ready nodes that need a proxy, sorted by name with workers first.
@@ -53,7 +53,7 @@ func readyNodes(nodes []corev1.Node) (names []string) {
 
 // chooseNodes returns up to two nodes for the probes; the first is also migrated first. It prefers Config.FirstNode,
 // then the nodes of a previous run.
-func (p *probes) chooseNodes(previous []string) (chosen []string, err error) {
+func (p *trafficVerifier) chooseNodes(previous []string) (chosen []string, err error) {
 	ready := readyNodes(p.cluster.Nodes)
 	switch {
 	case len(ready) == 0:
@@ -72,9 +72,9 @@ func (p *probes) chooseNodes(previous []string) (chosen []string, err error) {
 }
 
 // startProber returns a Prober whose pods run on the given nodes. It reuses the running one if the nodes are the same.
-func (p *probes) startProber(ctx context.Context, nodes []string) (Prober, error) {
-	if p.session != nil && slices.Equal(p.nodes, nodes) {
-		return p.session, nil
+func (p *trafficVerifier) startProber(ctx context.Context, nodes []string) (Prober, error) {
+	if p.prober != nil && slices.Equal(p.proberNodes, nodes) {
+		return p.prober, nil
 	}
 
 	p.close(ctx)
@@ -84,23 +84,23 @@ func (p *probes) startProber(ctx context.Context, nodes []string) (Prober, error
 		return nil, fmt.Errorf("start the probes: %w", err)
 	}
 
-	p.session = prober
-	p.nodes = nodes
+	p.prober = prober
+	p.proberNodes = nodes
 	return prober, nil
 }
 
-func (p *probes) close(ctx context.Context) {
-	if p.session != nil {
-		if err := p.session.Close(ctx); err != nil {
+func (p *trafficVerifier) close(ctx context.Context) {
+	if p.prober != nil {
+		if err := p.prober.Close(ctx); err != nil {
 			p.logf("warning: %v", err)
 		}
 	}
-	p.session, p.nodes = nil, nil
+	p.prober, p.proberNodes = nil, nil
 }
 
 // recordBaseline chooses the probe nodes, and stores them in entry together with their probe results. It keeps the
 // results of an interrupted run if the nodes are unchanged.
-func (p *probes) recordBaseline(ctx context.Context, entry *journalEntry) error {
+func (p *trafficVerifier) recordBaseline(ctx context.Context, entry *journalEntry) error {
 	nodes, err := p.chooseNodes(entry.Nodes)
 	if err != nil {
 		return err
@@ -118,7 +118,7 @@ func (p *probes) recordBaseline(ctx context.Context, entry *journalEntry) error 
 // probeBaseline returns the probe results before a migration, or nil if the migration is not verified. A revert
 // continues without results, because the cluster may be too broken for the probes. A switch accepts some failed probes
 // only if it is forced or isRepair is true, which means that the old provider is not serving.
-func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
+func (p *trafficVerifier) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
 	if p.StartProbes == nil {
 		return nil, nil
 	}
@@ -161,7 +161,7 @@ func (p *probes) probeBaseline(ctx context.Context, nodes []string, isRepair boo
 }
 
 // verifyAll runs all probes, and fails if any result is worse than before the migration.
-func (p *probes) verifyAll(ctx context.Context, entry *journalEntry, subject string) error {
+func (p *trafficVerifier) verifyAll(ctx context.Context, entry *journalEntry, subject string) error {
 	return p.compareWithBaseline(ctx, entry, subject, func(prober Prober) ([]verify.Difference, error) {
 		after, err := prober.Probe(ctx)
 		return verify.Compare(*entry.Before, after), err
@@ -170,7 +170,7 @@ func (p *probes) verifyAll(ctx context.Context, entry *journalEntry, subject str
 
 // verifyDNS queries one DNS pod directly, and fails if any result is worse than before the migration. Through the
 // Service, the other pods would hide its failures.
-func (p *probes) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1.Pod) error {
+func (p *trafficVerifier) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1.Pod) error {
 	return p.compareWithBaseline(ctx, entry, "pod "+pod.Name, func(prober Prober) ([]verify.Difference, error) {
 		addr, err := netip.ParseAddr(pod.Status.PodIP)
 		if err != nil {
@@ -187,7 +187,7 @@ func (p *probes) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1
 
 // compareWithBaseline calls run to get the differences from the baseline. It returns the regressions as an error, and
 // logs the other differences. It does nothing if the migration is not verified.
-func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
+func (p *trafficVerifier) compareWithBaseline(ctx context.Context, entry *journalEntry, subject string,
 	run func(Prober) ([]verify.Difference, error)) error {
 	if p.StartProbes == nil || entry.Before == nil {
 		return nil
@@ -225,7 +225,7 @@ func (p *probes) compareWithBaseline(ctx context.Context, entry *journalEntry, s
 
 // reportVerification returns an error that lists the regressions, or logs success if there are none. noun is the word
 // by which they are counted: "probe" or "request".
-func (p *probes) reportVerification(subject, noun string, regressions []string) error {
+func (p *trafficVerifier) reportVerification(subject, noun string, regressions []string) error {
 	if len(regressions) > 0 {
 		return fmt.Errorf("%s is worse than before in %s:\n%s", subject, plural.Count(len(regressions), noun),
 			strings.Join(regressions, "\n"))

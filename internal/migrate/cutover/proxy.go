@@ -23,7 +23,7 @@ const kubeProxyWarmUpDelay = 10 * time.Second
 func (m *migrator) planProxy() (plan, error) {
 	cluster := m.cluster
 	kubeProxy := &proxyWorkload{
-		daemonSets: daemonSets{
+		daemonSetControl: daemonSetControl{
 			migrator:       m,
 			sets:           cluster.KubeProxies(),
 			exclusionLabel: "minato.io/kube-proxy",
@@ -35,9 +35,9 @@ func (m *migrator) planProxy() (plan, error) {
 	}
 
 	agents := &proxyWorkload{
-		daemonSets:  daemonSets{migrator: m, exclusionLabel: "minato.io/agent", exclusionValue: "off"},
-		name:        preflight.AgentName,
-		cleanupFlag: "--cleanup",
+		daemonSetControl: daemonSetControl{migrator: m, exclusionLabel: "minato.io/agent", exclusionValue: "off"},
+		name:             preflight.AgentName,
+		cleanupFlag:      "--cleanup",
 	}
 	// Use the agents that have the proxy component, and note which other components they must keep running.
 	for _, set := range cluster.Agents() {
@@ -49,8 +49,8 @@ func (m *migrator) planProxy() (plan, error) {
 		}
 	}
 
-	kubeProxy.counterpart = agents
-	agents.counterpart = kubeProxy
+	kubeProxy.otherProxy = agents
+	agents.otherProxy = kubeProxy
 	if err := m.checkProxyTarget(agents); err != nil {
 		return plan{}, err
 	}
@@ -59,7 +59,7 @@ func (m *migrator) planProxy() (plan, error) {
 	kubeProxyServed := preflight.AnyRunning(kubeProxy.sets) || (len(kubeProxy.sets) == 0 && m.Direction == Revert)
 	agentsServed := slices.ContainsFunc(agents.sets, cluster.AgentsServeProxy)
 	p := plan{setDNSRoutes: skipDNSRoutes}
-	p.from, p.to = m.orderProviders(
+	p.from, p.to = m.sourceAndTarget(
 		provider{name: kubeProxy.name, wasServing: kubeProxyServed, start: kubeProxy.start, stop: kubeProxy.stop},
 		provider{name: agents.name, wasServing: agentsServed, start: agents.start, stop: agents.stop},
 	)
@@ -70,9 +70,9 @@ func (m *migrator) planProxy() (plan, error) {
 	}
 
 	// The canary step starts the new proxy everywhere, but stops the old one only on the first probe node.
-	p.canary = func(ctx context.Context, entry *journalEntry) error {
+	p.runCanary = func(ctx context.Context, entry *journalEntry) error {
 		deleteErr := m.cleaner.deleteStalePods(ctx)
-		startErr := leaving.counterpart.start(ctx)
+		startErr := leaving.otherProxy.start(ctx)
 		if err := errors.Join(deleteErr, startErr); err != nil {
 			return err
 		}
@@ -80,7 +80,7 @@ func (m *migrator) planProxy() (plan, error) {
 		if err := leaving.stopOnNodes(ctx, entry.Nodes[:1]); err != nil {
 			return err
 		}
-		return m.probes.verifyAll(ctx, entry, entry.Nodes[0]+" without "+leaving.name)
+		return m.verifier.verifyAll(ctx, entry, entry.Nodes[0]+" without "+leaving.name)
 	}
 	return p, nil
 }
@@ -178,12 +178,12 @@ func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
 
 // proxyWorkload starts and stops one Service proxy, kube-proxy or minato's agents, on all nodes.
 type proxyWorkload struct {
-	daemonSets
+	daemonSetControl
 	name           string
 	cleanupFlag    string                // the minato-agent flag that removes this proxy's rules
 	warmUpDelay    time.Duration         // how long to wait after the pods are ready
 	keptComponents []preflight.Component // components for which the agents keep running without the proxy
-	counterpart    *proxyWorkload        // the other proxy
+	otherProxy     *proxyWorkload        // the other proxy
 
 	started      bool
 	stoppedNodes map[string]bool // the nodes from which this run has removed the proxy
@@ -220,7 +220,7 @@ func (p *proxyWorkload) start(ctx context.Context) error {
 // stop removes the proxy and its rules from all Ready nodes, and keeps it off new nodes.
 func (p *proxyWorkload) stop(ctx context.Context) error {
 	stopErr := p.stopOnAllNodes(ctx)
-	deleteErr := p.deleteResyncSlices(ctx) // a killed run may have left them behind
+	deleteErr := p.deleteDummySlices(ctx) // a killed run may have left them behind
 	if err := errors.Join(stopErr, deleteErr); err != nil {
 		return err
 	}
@@ -297,7 +297,7 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 // stopOnNode waits until the other proxy serves a node, and then removes this proxy and its rules from the node.
 func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
 	// errImagePull means that the node cannot run temporary pods. That is tolerated if no agent runs there either.
-	err := p.counterpart.awaitServing(ctx, node)
+	err := p.otherProxy.awaitServing(ctx, node)
 	canSkipPods := errors.Is(err, errImagePull) && !p.cluster.MinatoPods.HasRunningAgent(node)
 	if err != nil && !canSkipPods {
 		return err
@@ -324,7 +324,7 @@ func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
 		err = p.cleaner.runCleanupPod(ctx, node, p.cleanupFlag)
 	}
 	if errors.Is(err, errImagePull) && isAgent {
-		p.cleaner.skipNode(node, err)
+		p.cleaner.recordUncleanedNode(node, err)
 		return nil
 	}
 	if err != nil {

@@ -25,8 +25,8 @@ import (
 // propagationDelay is how long the proxies on all nodes are given to pick up a change of endpoints.
 const propagationDelay = 5 * time.Second
 
-// leavingSuffix is the name suffix of the EndpointSlices that copyLeavingEndpoints creates.
-const leavingSuffix = "-leaving"
+// leavingSliceSuffix is the name suffix of the EndpointSlices that copyLeavingEndpoints creates.
+const leavingSliceSuffix = "-leaving"
 
 // sleepForPropagation sleeps for propagationDelay. It is meant as a step for runSteps.
 func sleepForPropagation(ctx context.Context) error {
@@ -241,7 +241,7 @@ func copyLeavingEndpoints(ctx context.Context, env *env, svc *corev1.Service, so
 		}
 
 		_, err := env.Client.DiscoveryV1().EndpointSlices(svc.Namespace).Create(ctx, &discoveryv1.EndpointSlice{
-			ObjectMeta:  sliceMeta(svc, slice.Name+leavingSuffix, fieldManager),
+			ObjectMeta:  sliceMeta(svc, slice.Name+leavingSliceSuffix, fieldManager),
 			AddressType: slice.AddressType,
 			Ports:       slice.Ports,
 			Endpoints:   leaving,

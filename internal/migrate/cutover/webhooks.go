@@ -18,12 +18,12 @@ import (
 	"minato/internal/source/kube"
 )
 
-// webhooks relaxes and restores the admission and conversion webhooks served by the workloads that a migration stops.
-type webhooks struct{ *env }
+// webhookEditor relaxes and restores the admission and conversion webhooks served by the workloads that a migration stops.
+type webhookEditor struct{ *env }
 
 // patchAdmission applies change to the validating webhooks whose Service satisfies isBackend. change receives and
 // returns the names of the webhooks that a switch has modified; that list is stored in savedStateAnnotation.
-func (h webhooks) patchAdmission(ctx context.Context, isBackend func(*corev1.Service) bool,
+func (h webhookEditor) patchAdmission(ctx context.Context, isBackend func(*corev1.Service) bool,
 	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
 	isAffected := func(w admissionv1.ValidatingWebhook) bool {
 		ref := w.ClientConfig.Service
@@ -96,7 +96,7 @@ func (c dynamicClient) Get(
 }
 
 // patchCRD applies change to a CustomResourceDefinition. It does nothing if the CRD does not exist.
-func (h webhooks) patchCRD(ctx context.Context, name string,
+func (h webhookEditor) patchCRD(ctx context.Context, name string,
 	change func(*unstructured.Unstructured) error) error {
 	resource := schema.ParseGroupResource("customresourcedefinitions.apiextensions.k8s.io").WithVersion("v1")
 	api := dynamicClient{kube.DynamicClient(h.Client).Resource(resource)}
