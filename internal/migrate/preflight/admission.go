@@ -61,7 +61,7 @@ func checkAdmission(c *checker) {
 	_, violation, refused := strings.Cut(c.AdmissionErr.Error(), "violates PodSecurity ")
 	level, _, _ := strings.Cut(violation, ": ")
 	if refused {
-		c.addBlocker(remedySteps, components[0], "pod-security",
+		c.addBlocker(remedyReportSteps, components[0], "pod-security",
 			"Pod Security enforces "+level+", which rejects the agents, because "+
 				"they need hostNetwork", "label only minato's namespace, as in the steps")
 	} else {

@@ -24,11 +24,11 @@ const ciliumPools = "ciliumloadbalancerippools.cilium.io"
 // ciliumClassPrefix is the prefix of the load balancer classes that Cilium serves.
 const ciliumClassPrefix = "io.cilium/"
 
-// beLiberalSetting is the agent setting that accepts TCP packets that conntrack considers invalid, as Cilium does.
-const beLiberalSetting = "conntrack-tcp-be-liberal"
+// tcpBeLiberalSetting is the agent setting that accepts TCP packets that conntrack considers invalid, as Cilium does.
+const tcpBeLiberalSetting = "conntrack-tcp-be-liberal"
 
 func (w *Workloads) ciliumDaemonSets() []*appsv1.DaemonSet {
-	return w.onlyTrusted(w.daemonSetsRunning("cilium-agent"))
+	return w.withoutTenantSets(w.daemonSetsOf("cilium-agent"))
 }
 
 func (c *Cluster) ciliumSetting(d *appsv1.DaemonSet, key string) string {
@@ -39,17 +39,17 @@ func (c *Cluster) ciliumReplacesProxy(d *appsv1.DaemonSet) bool {
 	return slices.Contains([]string{"true", "strict", "probe"}, c.ciliumSetting(d, "kube-proxy-replacement"))
 }
 
-// ciliumAllocates reports whether Cilium's LB IPAM owns the LoadBalancer Services without a class. As soon as it has a
+// ciliumAllocatesLBIPs reports whether Cilium's LB IPAM owns the LoadBalancer Services without a class. As soon as it has a
 // pool, it removes all other addresses from those Services.
-func (c *Cluster) ciliumAllocates(d *appsv1.DaemonSet) bool {
+func (c *Cluster) ciliumAllocatesLBIPs(d *appsv1.DaemonSet) bool {
 	return len(c.CustomObjects[ciliumPools]) > 0 && c.ciliumSetting(d, "enable-lb-ipam") != "false" &&
 		cmp.Or(c.ciliumSetting(d, "default-lb-service-ipam"), "lbipam") == "lbipam"
 }
 
-// ciliumAnnouncesAnywhere reports whether Cilium's L2 announcements are enabled for its addresses. Cilium may answer
+// ciliumAnnouncesL2 reports whether Cilium's L2 announcements are enabled for its addresses. Cilium may answer
 // ARP from any node, even for a Service with externalTrafficPolicy Local.
-func (c *Cluster) ciliumAnnouncesAnywhere(d *appsv1.DaemonSet) bool {
-	return c.ciliumAllocates(d) && c.ciliumSetting(d, "enable-l2-announcements") == "true"
+func (c *Cluster) ciliumAnnouncesL2(d *appsv1.DaemonSet) bool {
+	return c.ciliumAllocatesLBIPs(d) && c.ciliumSetting(d, "enable-l2-announcements") == "true"
 }
 
 // ciliumHoldsHealthPort reports whether Cilium listens on port 10256, the health check port of kube-proxy.
@@ -60,7 +60,7 @@ func (c *Cluster) ciliumHoldsHealthPort(d *appsv1.DaemonSet) bool {
 
 func checkCilium(c *checker) {
 	for _, d := range c.ciliumDaemonSets() {
-		if c.ciliumAllocates(d) {
+		if c.ciliumAllocatesLBIPs(d) {
 			checkCiliumPools(c, d)
 		}
 		// checkOtherProxies reports a Cilium that replaces kube-proxy.
@@ -70,11 +70,11 @@ func checkCilium(c *checker) {
 
 		c.addFinding(Differs, Proxy, "cilium", "Cilium translates connections from pods to ClusterIPs itself, "+
 			"so minato gets only the other ones", "")
-		if c.effectiveAgentSetting(beLiberalSetting) != "true" {
+		if c.effectiveAgentSetting(tcpBeLiberalSetting) != "true" {
 			c.addFinding(Differs, Proxy, "cilium-invalid",
 				"Cilium accepts TCP packets that conntrack calls invalid, but minato "+
 					"drops them. With native routing, that can cut connections between pods as soon as minato is installed",
-				"install it with --set agent.config."+beLiberalSetting+"=true")
+				"install it with --set agent.config."+tcpBeLiberalSetting+"=true")
 		}
 	}
 }
@@ -87,7 +87,7 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 
 	workload := c.defaultIngressWorkload()
 	runsOnAllNodes := workload != nil && workload.Kind == "DaemonSet"
-	if c.ciliumAnnouncesAnywhere(d) && !runsOnAllNodes {
+	if c.ciliumAnnouncesL2(d) && !runsOnAllNodes {
 		c.addFinding(Differs, Ingress, "cilium-l2",
 			"Cilium's L2 announcements ignore externalTrafficPolicy: Local, so Ingresses "+
 				"and Gateways fail while a node without an Ingress pod has their address",
@@ -97,7 +97,7 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 	if !c.ciliumServesIngressService() {
 		c.addFinding(Differs, Ingress, "cilium-pools",
 			"no enabled pool of Cilium has a serviceSelector that matches Service "+
-				ingressName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
+				ingressWorkloadName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
 				"pool selects. A Gateway takes them in spec.infrastructure.labels")
 	}
 
@@ -121,8 +121,8 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 func (c *Cluster) ciliumServesIngressService() bool {
 	svc := c.defaultIngressService()
 	// Before the installation, check the Service that the chart would create.
-	if svc == nil && !c.isInstalled() {
-		svc = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressName}}
+	if svc == nil && !c.isMinatoInstalled() {
+		svc = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: InstallNamespace, Name: ingressWorkloadName}}
 	} else if svc == nil || !needsCiliumAddress(svc) {
 		return true
 	}

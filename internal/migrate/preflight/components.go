@@ -37,10 +37,10 @@ func ReadOverview(ctx context.Context, client kubernetes.Interface) (report.Over
 
 func buildOverview(c *Cluster) report.Overview {
 	overview := report.Overview{
-		Installed:       c.isInstalled(),
+		Installed:       c.isMinatoInstalled(),
 		Hints:           missingChartValues(c),
 		AdvertisedByCNI: cniAdvertisesAddresses(c),
-		Warnings:        append(missingPoolWarnings(c), c.missingSteps()...),
+		Warnings:        append(missingPoolWarnings(c), c.skippedManualSteps()...),
 	}
 
 	assessors := []func(*Cluster, *report.ClusterComponent){assessProxy, assessDNS, assessLoadBalancer, assessIngress}
@@ -71,7 +71,7 @@ func checkComponents(c *checker) {
 	c.report.Components = overview.Components
 	for _, status := range overview.Components {
 		for _, f := range status.Outages {
-			c.addBlocker(remedySteps, Component(status.Name), TopicUnserved, f.Text, f.Advice)
+			c.addBlocker(remedyReportSteps, Component(status.Name), TopicUnserved, f.Text, f.Advice)
 		}
 	}
 
@@ -193,7 +193,7 @@ func assessDNS(c *Cluster, status *report.ClusterComponent) {
 // "" otherwise. An address outside that range belongs to a node-local cache.
 func danglingClusterDNS(c *Cluster) string {
 	addr := kubeadmNetwork(c).clusterDNS
-	if !addr.IsValid() || len(c.daemonSetsRunning("node-cache")) > 0 {
+	if !addr.IsValid() || len(c.daemonSetsOf("node-cache")) > 0 {
 		return ""
 	}
 
@@ -247,7 +247,7 @@ func dnsServerName(c *Cluster, target *corev1.ObjectReference) string {
 // balancers.
 func assessLoadBalancer(c *Cluster, status *report.ClusterComponent) {
 	status.Name = report.ComponentLoadBalancer
-	status.Needed = c.hasPools() && len(agentClassServices(c)) > 0
+	status.Needed = c.hasPools() && len(agentLoadBalancers(c)) > 0
 
 	isReady := func(d *appsv1.DaemonSet) bool { return !IsStopped(d) && d.Status.NumberReady > 0 }
 	if slices.ContainsFunc(c.metalLBSpeakers(), isReady) {
@@ -276,8 +276,8 @@ func assessLoadBalancer(c *Cluster, status *report.ClusterComponent) {
 	}
 }
 
-// agentClassServices returns the LoadBalancer Services whose class the agents serve.
-func agentClassServices(c *Cluster) []*corev1.Service {
+// agentLoadBalancers returns the LoadBalancer Services whose class the agents serve.
+func agentLoadBalancers(c *Cluster) []*corev1.Service {
 	balancing := model.LoadBalancing{Class: c.effectiveAgentSetting("load-balancer-class")}
 	return filterItems(c.Services, func(o *corev1.Service) bool {
 		return o.Spec.Type == corev1.ServiceTypeLoadBalancer && balancing.Serves(&source.ConvertService(o).Service)
@@ -292,7 +292,7 @@ func missingPoolWarnings(c *Cluster) []report.Fault {
 	}
 
 	var waiting []string
-	for _, s := range agentClassServices(c) {
+	for _, s := range agentLoadBalancers(c) {
 		if len(s.Status.LoadBalancer.Ingress) == 0 {
 			waiting = append(waiting, namespacedName(s))
 		}
@@ -322,7 +322,7 @@ func cniAdvertisesAddresses(c *Cluster) bool {
 		return true
 	}
 
-	return slices.ContainsFunc(c.daemonSetsRunning("kube-router"), func(d *appsv1.DaemonSet) bool {
+	return slices.ContainsFunc(c.daemonSetsOf("kube-router"), func(d *appsv1.DaemonSet) bool {
 		container := findContainer(&d.Spec.Template.Spec, "kube-router")
 		advertise, _ := ContainerFlag(container, "advertise-loadbalancer-ip")
 		return advertise == "true"

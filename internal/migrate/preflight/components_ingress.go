@@ -150,7 +150,7 @@ func readyProxiesByClass(c *Cluster) map[string][]string {
 
 		takenOver := c.ConfigMaps.ingressPolicy(d.Namespace, &d.Spec.Template.Spec).TakenOverClasses()
 		for _, class := range append(takenOver, podClass) {
-			add(class, ingressName, hasReadyPod(d))
+			add(class, ingressWorkloadName, hasReadyPod(d))
 		}
 	}
 	return proxiesByClass

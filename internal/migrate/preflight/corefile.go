@@ -67,8 +67,8 @@ func checkCorefile(c *checker) {
 			finding.Advice = cmp.Or(warning.Advice, advice)
 		}
 		// If watching pods makes the warning go away, the generated install step resolves it by setting dns.watchPods.
-		if !c.isInstalled() && !slices.Contains(parsedWithPods.Warnings, warning) {
-			finding.remedy = remedySteps
+		if !c.isMinatoInstalled() && !slices.Contains(parsedWithPods.Warnings, warning) {
+			finding.remedy = remedyReportSteps
 		}
 		c.report.Findings = append(c.report.Findings, finding)
 	}
@@ -96,8 +96,8 @@ func (c *Cluster) parseCorefile(withPods bool) (*corefile.Config, error) {
 	})
 }
 
-// corefileNeedsPods reports whether a line of the Corefile works only if the DNS pods watch all pods.
-func (c *Cluster) corefileNeedsPods() bool {
+// corefileNeedsPodWatch reports whether a line of the Corefile works only if the DNS pods watch all pods.
+func (c *Cluster) corefileNeedsPodWatch() bool {
 	withPods, err := c.parseCorefile(podsWatched)
 	withoutPods, _ := c.parseCorefile(podsNotWatched)
 	return err == nil && len(withPods.Warnings) < len(withoutPods.Warnings)
@@ -126,13 +126,13 @@ func (w *Workloads) coreDNSHasFile(file string) bool {
 		return file != corefile.DefaultHostsFile && !receivesQueries(w.MinatoDNS())
 	}
 	return slices.ContainsFunc(deployments, func(d *appsv1.Deployment) bool {
-		return mayHaveFile(&d.Spec.Template.Spec, file)
+		return mayMountForeignFile(&d.Spec.Template.Spec, file)
 	})
 }
 
-// mayHaveFile reports whether a pod may get a file from a source that minato cannot read, that is, from anything but a
+// mayMountForeignFile reports whether a pod may get a file from a source that minato cannot read, that is, from anything but a
 // key of the DNS ConfigMaps.
-func mayHaveFile(pod *corev1.PodSpec, file string) bool {
+func mayMountForeignFile(pod *corev1.PodSpec, file string) bool {
 	container := cmp.Or(findContainer(pod, "coredns"), &pod.Containers[0])
 	if !path.IsAbs(file) {
 		file = path.Join("/", container.WorkingDir, file)

@@ -42,7 +42,7 @@ type distro struct {
 	// stopProxyHint is empty, such a kube-proxy cannot be replaced.
 	stopProxyHint, startProxyHint string
 	hasBuiltInProxy               func(*Cluster) bool // reports whether kube-proxy runs outside of pods
-	deletesProxyConfig            bool                // disabling kube-proxy deletes its ConfigMap
+	disablingDeletesConfig        bool                // disabling kube-proxy deletes its ConfigMap
 	// healthCheckCountsPods is true if the distribution's health check expects ready pods for every workload with the
 	// label of kube-proxy or CoreDNS.
 	healthCheckCountsPods bool
@@ -51,13 +51,13 @@ type distro struct {
 	// manager's label decides.
 	checkProxy       func(*checker, *appsv1.DaemonSet)
 	checkDNS         func(*checker, *appsv1.Deployment)
-	checkOther       func(*checker)                // adds any other findings
-	extraConfigMap   string                        // ConfigMap in kube-system that findMissingSteps needs
-	findMissingSteps func(*Cluster) []report.Fault // finds manual steps that were skipped after a switch
+	checkExtras      func(*checker)                // adds any other findings
+	extraConfigMap   string                        // ConfigMap in kube-system that findSkippedSteps needs
+	findSkippedSteps func(*Cluster) []report.Fault // finds manual steps that were skipped after a switch
 	addSteps         func(*Cluster, *migrationPlan)
-	// removeExclusionHint explains how to remove the label that excludes a node from load balancers. It is set only if
+	// removeExcludeLabelHint explains how to remove the label that excludes a node from load balancers. It is set only if
 	// kubectl is not enough.
-	removeExclusionHint func(*Cluster) string
+	removeExcludeLabelHint func(*Cluster) string
 }
 
 // networkSettings holds the network settings that a cluster was created with. Unknown settings are zero.
@@ -112,9 +112,9 @@ func (c *Cluster) KubeProxyStartHint() string {
 // AppLabel.
 func (c *Cluster) HealthCheckCountsPods() bool { return c.detectDistro().healthCheckCountsPods }
 
-func (c *Cluster) removeExclusionAdvice() string {
+func (c *Cluster) removeExcludeLabelAdvice() string {
 	advice := "remove the label " + corev1.LabelNodeExcludeBalancers + " from the nodes that should announce addresses"
-	if hint := c.detectDistro().removeExclusionHint; hint != nil {
+	if hint := c.detectDistro().removeExcludeLabelHint; hint != nil {
 		advice += ". " + hint(c)
 	}
 	return advice
@@ -141,19 +141,19 @@ func (c *Cluster) defaultClusterDNS() (addr netip.Addr) {
 	return addr
 }
 
-// missingSteps returns the distribution's manual steps that were skipped after a switch.
-func (c *Cluster) missingSteps() []report.Fault {
-	if find := c.detectDistro().findMissingSteps; find != nil {
+// skippedManualSteps returns the distribution's manual steps that were skipped after a switch.
+func (c *Cluster) skippedManualSteps() []report.Fault {
+	if find := c.detectDistro().findSkippedSteps; find != nil {
 		return find(c)
 	}
 	return nil
 }
 
 func checkDistribution(c *checker) {
-	if check := c.detectDistro().checkOther; check != nil {
+	if check := c.detectDistro().checkExtras; check != nil {
 		check(c)
 	}
-	for _, f := range c.missingSteps() {
+	for _, f := range c.skippedManualSteps() {
 		c.addFinding(Differs, AllComponents, "steps", f.Text, f.Advice)
 	}
 }

@@ -31,7 +31,7 @@ func k3sDistro() distro {
 		hasBuiltInProxy: k3sRunsProxy,
 		stopProxyHint:   fmt.Sprintf(hintFormat, true),
 		startProxyHint:  fmt.Sprintf(hintFormat, false),
-		checkOther:      checkTraefik,
+		checkExtras:     checkTraefik,
 		addSteps:        addK3sSteps,
 		checkDNS: func(c *checker, _ *appsv1.Deployment) {
 			if !k3sDisables(c.Cluster, "coredns") { // its manifest has no replicas, so CoreDNS stays stopped
@@ -73,7 +73,7 @@ func k3sPath(c *Cluster, flag, variable, defaultPath string) string {
 
 		var env map[string]string
 		_ = json.Unmarshal([]byte(n.Annotations["k3s.io/node-env"]), &env) // a missing annotation means no variables
-		fromEnv := releaseDirPattern.ReplaceAllString(env[variable], "")
+		fromEnv := k3sReleaseDirPattern.ReplaceAllString(env[variable], "")
 
 		flags := kubeproxy.ParseFlags(words)
 		return cmp.Or(flags[flag], flags[flag[:1]], fromEnv, defaultPath)
@@ -81,8 +81,8 @@ func k3sPath(c *Cluster, flag, variable, defaultPath string) string {
 	return defaultPath
 }
 
-// releaseDirPattern matches the suffix that older k3s releases append to K3S_DATA_DIR.
-var releaseDirPattern = regexp.MustCompile(`/data/[0-9a-f]{64}$`)
+// k3sReleaseDirPattern matches the suffix that older k3s releases append to K3S_DATA_DIR.
+var k3sReleaseDirPattern = regexp.MustCompile(`/data/[0-9a-f]{64}$`)
 
 func k3sDisables(c *Cluster, addon string) bool {
 	disabled := strings.Fields(strings.ReplaceAll(k3sSetting(c, "disable"), ",", " "))
@@ -132,8 +132,8 @@ func k3sEnables(c *Cluster, addon string) bool {
 	return c.Distribution() == K3s && len(k3sServerArgs(c)) > 0 && !k3sDisables(c, addon)
 }
 
-// webPortHolders returns the names of the ServiceLB DaemonSets that request host port 80 or 443.
-func webPortHolders(c *Cluster) (names []string) {
+// serviceLBsOnHTTPPorts returns the names of the ServiceLB DaemonSets that request host port 80 or 443.
+func serviceLBsOnHTTPPorts(c *Cluster) (names []string) {
 	isWebPort := func(p corev1.ContainerPort) bool { return p.HostPort == 80 || p.HostPort == 443 }
 	hasWebPort := func(container corev1.Container) bool { return slices.ContainsFunc(container.Ports, isWebPort) }
 	for _, d := range serviceLBDaemonSets(c) {
@@ -144,9 +144,9 @@ func webPortHolders(c *Cluster) (names []string) {
 	return names
 }
 
-// webPortsTaken reports whether ServiceLB needs ports 80 and 443 for a Service, or will when Traefik has started.
-func webPortsTaken(c *Cluster) bool {
-	return len(webPortHolders(c)) > 0 || (k3sEnables(c, "servicelb") && k3sEnables(c, "traefik"))
+// serviceLBUsesHTTPPorts reports whether ServiceLB needs ports 80 and 443 for a Service, or will when Traefik has started.
+func serviceLBUsesHTTPPorts(c *Cluster) bool {
+	return len(serviceLBsOnHTTPPorts(c)) > 0 || (k3sEnables(c, "servicelb") && k3sEnables(c, "traefik"))
 }
 
 func checkServiceLB(c *checker) {
@@ -157,7 +157,7 @@ func checkServiceLB(c *checker) {
 		"give minato no pool while it runs; the optional steps replace it")
 
 	svc := c.defaultIngressService()
-	holders := webPortHolders(c.Cluster)
+	holders := serviceLBsOnHTTPPorts(c.Cluster)
 	usesServiceLB := svc != nil && svc.Spec.Type == corev1.ServiceTypeLoadBalancer && svc.Spec.LoadBalancerClass == nil
 	if usesServiceLB && len(holders) > 1 {
 		c.addFinding(Differs, Ingress, "host-ports",
@@ -217,7 +217,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 	}
 
 	if hasBundledTraefik(c) {
-		plan.optional = append(plan.optional,
+		plan.optionalSteps = append(plan.optionalSteps,
 			Step{
 				NodeRole: OnServers,
 				Commands: []string{"sudo touch " + skipFile},
@@ -228,7 +228,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 	}
 
 	if runsServiceLB(c) && plan.servesLoadBalancers {
-		plan.optional = append(plan.optional, Step{
+		plan.optionalSteps = append(plan.optionalSteps, Step{
 			NodeRole: OnServers,
 			Commands: writeDropIn("minato-lb.yaml", "disable+: [servicelb]"),
 			Text: "To replace ServiceLB, first turn it off. Start with the servers that run etcd, and give the same file " +
@@ -239,7 +239,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 	}
 
 	if plan.servesLoadBalancers && !c.MayUseCloudLB() && (runsServiceLB(c) || len(servicesWithCloudFinalizer(c)) > 0) {
-		plan.optional = append(plan.optional, serviceLBCleanupSteps(c)...)
+		plan.optionalSteps = append(plan.optionalSteps, serviceLBCleanupSteps(c)...)
 	}
 	// A revert of DNS needs CoreDNS. If the proxy is reverted too, its step below mentions that.
 	if plan.willServe(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !plan.willServe(Proxy) {
@@ -259,7 +259,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 
 	// Re-enable ServiceLB last, because it and minato's pools overwrite each other's addresses.
 	if k3sEnables(c, "traefik") || plan.servesLoadBalancers {
-		plan.afterRemoval = []Step{{
+		plan.afterUninstall = []Step{{
 			NodeRole: OnServers,
 			Commands: []string{"sudo rm -f " + dropInDir + "/minato-lb.yaml " + skipFile, restart},
 			Text: "If you have removed ServiceLB or Traefik, turn them on again. Load balancers are down until then, and " +

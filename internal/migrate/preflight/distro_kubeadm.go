@@ -19,12 +19,12 @@ func kubeadmDistro() distro {
 		startProxyHint: "run `kubeadm init phase addon kube-proxy` with the cluster's configuration",
 		checkProxy: func(c *checker, d *appsv1.DaemonSet) {
 			if isManagedAddon(d) {
-				c.addReappliedFinding(Proxy, "DaemonSet "+namespacedName(d))
+				c.addExternalToolFinding(Proxy, "DaemonSet "+namespacedName(d))
 			}
 		},
 		checkDNS: func(c *checker, d *appsv1.Deployment) {
 			if isManagedAddon(d) {
-				c.addReappliedFinding(DNS, "Deployment "+namespacedName(d))
+				c.addExternalToolFinding(DNS, "Deployment "+namespacedName(d))
 			}
 		},
 	}
@@ -46,9 +46,9 @@ func kubeadmNetwork(c *Cluster) networkSettings {
 	return n
 }
 
-// addReappliedFinding reports an object that has the add-on manager's label in a kubeadm cluster. kubeadm runs no
+// addExternalToolFinding reports an object that has the add-on manager's label in a kubeadm cluster. kubeadm runs no
 // add-on manager, so the object comes from another tool, which may apply it again.
-func (c *checker) addReappliedFinding(component Component, object string) {
+func (c *checker) addExternalToolFinding(component Component, object string) {
 	c.addFinding(Differs, component, "managed",
 		object+" comes from a tool such as Kubespray, whose next run can start it again",
 		"run `minato migrate cluster --switch "+string(component)+"` again after each run of that tool")

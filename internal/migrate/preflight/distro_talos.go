@@ -17,12 +17,12 @@ import (
 // Talos records the objects that it has applied in an inventory ConfigMap. From Talos 1.13, `talosctl upgrade-k8s`
 // deletes objects that are in the inventory but no longer in the machine configuration. No annotation prevents that.
 const (
-	talosInventory  = "talos-bootstrap-manifests-inventory"
-	talosDNSService = "kube-system_kube-dns__Service"
-	talosCorefile   = "kube-system_coredns__ConfigMap"
+	talosInventory     = "talos-bootstrap-manifests-inventory"
+	talosDNSServiceKey = "kube-system_kube-dns__Service"
+	talosCorefileKey   = "kube-system_coredns__ConfigMap"
 
 	keepTalosDNSCommand = "kubectl -n kube-system patch configmap " + talosInventory + " --type merge " +
-		`-p '{"data":{"` + talosDNSService + `":null,"` + talosCorefile + `":null}}'`
+		`-p '{"data":{"` + talosDNSServiceKey + `":null,"` + talosCorefileKey + `":null}}'`
 )
 
 // talosDistro describes Talos. It creates missing manifests at each boot, and applies all of them during `talosctl
@@ -31,15 +31,15 @@ func talosDistro() distro {
 	const startProxyHint = "enable kube-proxy in the machine configuration, with the patch that " +
 		"`minato migrate cluster` prints"
 	return distro{
-		name:                  Talos,
-		matchesNode:           runsTalos,
-		readNetwork:           talosNetwork,
-		healthCheckCountsPods: true,
-		extraConfigMap:        talosInventory,
-		findMissingSteps:      missingTalosSteps,
-		addSteps:              addTalosSteps,
-		removeExclusionHint:   talosExclusionHint,
-		startProxyHint:        startProxyHint,
+		name:                   Talos,
+		matchesNode:            runsTalos,
+		readNetwork:            talosNetwork,
+		healthCheckCountsPods:  true,
+		extraConfigMap:         talosInventory,
+		findSkippedSteps:       skippedTalosSteps,
+		addSteps:               addTalosSteps,
+		removeExcludeLabelHint: talosExcludeLabelHint,
+		startProxyHint:         startProxyHint,
 		checkProxy: func(c *checker, _ *appsv1.DaemonSet) {
 			c.addFinding(Differs, Proxy, "managed", "`talosctl upgrade-k8s` can start kube-proxy again",
 				"after the switch, disable it with the patch in the steps of `minato migrate cluster`")
@@ -73,9 +73,9 @@ func talosControlPlanes(c *Cluster) []*corev1.Node {
 	})
 }
 
-// mayUseTalosDocuments reports whether the machine configuration may use the separate documents of Talos 1.14. An
+// mayUseMultiDocConfig reports whether the machine configuration may use the separate documents of Talos 1.14. An
 // upgraded cluster keeps the older fields, and Talos rejects a configuration that has both.
-func mayUseTalosDocuments(c *Cluster) bool {
+func mayUseMultiDocConfig(c *Cluster) bool {
 	return slices.ContainsFunc(filterItems(c.Nodes, runsTalos), func(n *corev1.Node) bool {
 		_, release, _ := strings.Cut(n.Status.NodeInfo.OSImage, "(")
 		return !version.IsOlder(release, "1.14")
@@ -122,9 +122,9 @@ func talosToggleCommand(c *Cluster, component Component, enabled bool) string {
 	legacyPatch := fmt.Sprintf("{cluster: {%s: {disabled: %t}}}", field, !enabled)
 
 	patches := []string{documentPatch, legacyPatch}
-	kubeProxies := c.onlyTrusted(c.KubeProxies())
+	kubeProxies := c.withoutTenantSets(c.KubeProxies())
 	switch {
-	case !mayUseTalosDocuments(c):
+	case !mayUseMultiDocConfig(c):
 		patches = []string{legacyPatch}
 	case component == Proxy && len(kubeProxies) > 0:
 		// kube-proxy has a configuration file only with the document form. A DaemonSet without one may predate the
@@ -139,24 +139,24 @@ func talosToggleCommand(c *Cluster, component Component, enabled bool) string {
 	return talosPatchCommand(talosControlPlanes(c), patches...)
 }
 
-func talosExclusionHint(c *Cluster) string {
+func talosExcludeLabelHint(c *Cluster) string {
 	place := "machine.nodeLabels"
-	if mayUseTalosDocuments(c) {
+	if mayUseMultiDocConfig(c) {
 		place = "the labels of KubeNodeConfig, or from " + place
 	}
 	return "Talos restores it unless you delete it from " + place + " in the machine configuration"
 }
 
-func inventoryHasDNS(c *Cluster) bool {
-	_, service := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosDNSService]
-	_, corefile := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosCorefile]
+func talosInventoryHasDNS(c *Cluster) bool {
+	_, service := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosDNSServiceKey]
+	_, corefile := c.ConfigMaps.Data(SystemNamespace, talosInventory)[talosCorefileKey]
 	return service || corefile
 }
 
-// missingTalosSteps finds the steps that were skipped after a switch, and that Talos needs for upgrades and health
+// skippedTalosSteps finds the steps that were skipped after a switch, and that Talos needs for upgrades and health
 // checks.
-func missingTalosSteps(c *Cluster) (faults []report.Fault) {
-	if c.MinatoServesDNS() && inventoryHasDNS(c) {
+func skippedTalosSteps(c *Cluster) (faults []report.Fault) {
+	if c.MinatoServesDNS() && talosInventoryHasDNS(c) {
 		faults = append(faults, report.Fault{
 			Text: "the next `talosctl upgrade-k8s` deletes the DNS Service if CoreDNS is " +
 				"disabled, and starts CoreDNS otherwise",
@@ -187,7 +187,7 @@ func missingTalosSteps(c *Cluster) (faults []report.Fault) {
 
 func addTalosSteps(c *Cluster, plan *migrationPlan) {
 	formsNote := ""
-	if mayUseTalosDocuments(c) {
+	if mayUseMultiDocConfig(c) {
 		formsNote = " Talos 1.14 has two forms of such settings; if it refuses one patch, the one after || applies."
 	}
 
@@ -202,7 +202,7 @@ func addTalosSteps(c *Cluster, plan *migrationPlan) {
 		waitCommands = append(waitCommands, "kubectl -n kube-system wait --for create --timeout 2m "+workload)
 	}
 	if plan.willServe(Proxy) {
-		add(Proxy, len(c.onlyTrusted(c.KubeProxies())) > 0, "daemonset/kube-proxy")
+		add(Proxy, len(c.withoutTenantSets(c.KubeProxies())) > 0, "daemonset/kube-proxy")
 	}
 	if plan.willServe(DNS) && len(c.CoreDNSCharts()) == 0 {
 		add(DNS, len(c.CoreDNS()) > 0, "deployment/coredns")
@@ -215,7 +215,7 @@ func addTalosSteps(c *Cluster, plan *migrationPlan) {
 				disableCommands...))
 	}
 
-	if plan.willServe(DNS) && inventoryHasDNS(c) {
+	if plan.willServe(DNS) && talosInventoryHasDNS(c) {
 		plan.afterSwitch = append(plan.afterSwitch, newStep(
 			"Take the DNS Service and the Corefile out of Talos's inventory. "+
 				"Without this step, the next talosctl upgrade-k8s deletes them, and all DNS fails. Talos rewrites the "+
@@ -223,7 +223,7 @@ func addTalosSteps(c *Cluster, plan *migrationPlan) {
 	}
 
 	if plan.hasAgents && len(c.Nodes) > 1 {
-		plan.optional = append(plan.optional, newStep(
+		plan.optionalSteps = append(plan.optionalSteps, newStep(
 			"Only if Talos's ingress firewall blocks by default, allow the agents' "+
 				"heartbeats. Widen the subnets if other nodes will join.",
 			talosPatchCommand(filterItems(c.Nodes, runsTalos), talosHeartbeatRule(c))))

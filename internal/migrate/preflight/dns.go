@@ -78,7 +78,7 @@ func checkDNS(c *checker) {
 		}
 	}
 
-	for _, d := range c.daemonSetsRunning("node-cache") {
+	for _, d := range c.daemonSetsOf("node-cache") {
 		c.addImplementation(DNS, "NodeLocal DNSCache", "DaemonSet "+namespacedName(d), formatReadiness(d))
 		c.addFinding(Note, DNS, "nodelocal",
 			"NodeLocal DNSCache stays, and queries minato's pods instead of CoreDNS. Its cache "+
@@ -102,7 +102,7 @@ func checkDNSServices(c *checker) {
 	unclaimedAddr := c.unclaimedClusterDNS()
 	current := c.serviceAtClusterDNS()
 	switch {
-	case unclaimedAddr != "" && !c.isInstalled():
+	case unclaimedAddr != "" && !c.isMinatoInstalled():
 		c.addFinding(Note, DNS, "service",
 			"the cluster has no DNS, so the steps create the Service kube-dns at "+unclaimedAddr,
 			"change dns.clusterIP in the values if the kubelets have another clusterDNS")

@@ -95,8 +95,8 @@ func (c CoreDNSChart) PostRevertAdvice() string {
 		"an upgrade or a drift correction stops all DNS"
 }
 
-// ignoresSelector reports whether the chart predates version 1.31, which added the value service.selector.
-func (c CoreDNSChart) ignoresSelector() bool {
+// lacksSelectorValue reports whether the chart predates version 1.31, which added the value service.selector.
+func (c CoreDNSChart) lacksSelectorValue() bool {
 	v, err := version.ParseGeneric(strings.TrimPrefix(c.deployment.Labels["helm.sh/chart"], "coredns-"))
 	return err == nil && v.LessThan(version.MajorMinor(1, 31))
 }
@@ -126,7 +126,7 @@ func checkCoreDNSCharts(c *checker) {
 	for _, chart := range c.CoreDNSCharts() {
 		origin := namespacedName(chart.deployment) + " comes from CoreDNS's Helm chart, "
 		switch {
-		case chart.ignoresSelector():
+		case chart.lacksSelectorValue():
 			c.addFinding(Blocks, DNS, "chart",
 				origin+"which ignores service.selector before 1.31, so an upgrade would stop all DNS",
 				"upgrade that chart first")

@@ -145,9 +145,9 @@ func checkFinalizers(c *checker) {
 	}
 }
 
-// checkAllocation reports if minato would start to allocate addresses as soon as it is installed. It also reports
+// checkAddressAllocation reports if minato would start to allocate addresses as soon as it is installed. It also reports
 // Services that request an address through a kube-vip or Cilium annotation.
-func checkAllocation(c *checker) {
+func checkAddressAllocation(c *checker) {
 	inPoolNamespace := func(pool unstructured.Unstructured) bool { return pool.GetNamespace() == c.PoolNamespace() }
 	hasUsablePools := c.legacyPoolConfig() != "" || slices.ContainsFunc(c.CustomObjects[metalLBPools], inPoolNamespace)
 	if len(c.Agents()) == 0 && !c.yieldsToMetalLB() && hasUsablePools {
@@ -194,7 +194,7 @@ func checkLoadBalancers(c *checker) {
 	c.addFindingFor(ignoredPools, Differs, LoadBalancer, "pools", "the agents read pools in "+c.PoolNamespace()+", not %s",
 		"set agent.config.pool-namespace in the chart's values")
 
-	for _, d := range c.daemonSetsRunning("kube-vip") {
+	for _, d := range c.daemonSetsOf("kube-vip") {
 		disablesServices := func(v corev1.EnvVar) bool { return v.Name == "svc_enable" && v.Value == "false" }
 		env := findContainer(&d.Spec.Template.Spec, "kube-vip").Env
 		if slices.ContainsFunc(env, disablesServices) { // it serves only the API server's address
@@ -216,7 +216,7 @@ func checkLoadBalancers(c *checker) {
 func checkIngress(c *checker) {
 	addController := func(object string, podLabels map[string]string, state string) {
 		name := podLabels[NameLabel]
-		if slices.Contains([]string{"ingress-nginx", "rke2-ingress-nginx", "traefik", ingressName}, name) {
+		if slices.Contains([]string{"ingress-nginx", "rke2-ingress-nginx", "traefik", ingressWorkloadName}, name) {
 			c.addImplementation(Ingress, name, object, state)
 		}
 	}

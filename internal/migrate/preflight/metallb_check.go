@@ -65,7 +65,7 @@ func checkMetalLBSwitch(c *checker) {
 	compareWithMetalLB(c, speakers[0], plan, hasSpeaker)
 	if len(config.Peers) > 0 {
 		checkPeers(c, speakers, hasSpeaker)
-		checkRoutes(c, speakers, hasSpeaker, addresses)
+		checkTrafficInterruptions(c, speakers, hasSpeaker, addresses)
 	}
 }
 
@@ -93,9 +93,9 @@ func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
 		return found
 	})
 	// If all nodes are excluded, compareWithMetalLB reports the lost announcements instead.
-	if ignoresExclusion(speaker) && len(excludedNodes) > 0 && len(excludedNodes) < len(c.Nodes) {
+	if ignoresExcludeLBLabel(speaker) && len(excludedNodes) > 0 && len(excludedNodes) < len(c.Nodes) {
 		c.addFinding(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
-			", and minato does not", c.removeExclusionAdvice())
+			", and minato does not", c.removeExcludeLabelAdvice())
 	}
 }
 
@@ -154,8 +154,8 @@ func checkPeers(c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]
 			"sessions: %s", "to prevent that, set nodeSelectors in the BGPPeers")
 }
 
-// checkRoutes reports how the switch interrupts traffic to the announced addresses.
-func checkRoutes(
+// checkTrafficInterruptions reports how the switch interrupts traffic to the announced addresses.
+func checkTrafficInterruptions(
 	c *checker, speakers []*appsv1.DaemonSet, hasSpeaker map[string]bool, addresses []*announce.Announcement,
 ) {
 	var singlePath, layer2 []string

@@ -47,7 +47,7 @@ func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot 
 	return s.Edit(func(e *model.Editor) {
 		e.SetLoadBalancing(&config)
 		for n := range s.Nodes() {
-			if n.NoLoadBalancers && ignoresExclusion(d) {
+			if n.NoLoadBalancers && ignoresExcludeLBLabel(d) {
 				included := *n
 				included.NoLoadBalancers = false
 				e.SetNode(&included)
@@ -56,8 +56,8 @@ func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot 
 	})
 }
 
-// ignoresExclusion reports whether a speaker announces from nodes that are excluded from load balancers.
-func ignoresExclusion(d *appsv1.DaemonSet) bool {
+// ignoresExcludeLBLabel reports whether a speaker announces from nodes that are excluded from load balancers.
+func ignoresExcludeLBLabel(d *appsv1.DaemonSet) bool {
 	return speakerSetting(d, "ignore-exclude-lb", "") == "true" || version.IsOlder(speakerVersion(d), "0.14")
 }
 
@@ -67,21 +67,21 @@ type peerRoute struct {
 	prefix netip.Prefix
 }
 
-// aggregation selects the prefix length that advertisedRoutes gives to aggregate routes.
-type aggregation int
+// prefixLengthMode selects the prefix length that advertisedRoutes gives to aggregate routes.
+type prefixLengthMode int
 
 const (
-	aggregateAsMinato  aggregation = iota // the planned length, which stays within the pool
-	aggregateAsMetalLB                    // the length in the BGPAdvertisement
+	minatoPrefixLength  prefixLengthMode = iota // the planned length, which stays within the pool
+	metalLBPrefixLength                         // the length in the BGPAdvertisement
 )
 
 // advertisedRoutes returns the set of routes that the given nodes advertise for an address.
-func advertisedRoutes(a *announce.Announcement, nodes []string, mode aggregation) map[peerRoute]bool {
+func advertisedRoutes(a *announce.Announcement, nodes []string, mode prefixLengthMode) map[peerRoute]bool {
 	routes := map[peerRoute]bool{}
 	for _, node := range nodes {
 		for _, r := range a.Routes(node) {
 			length := r.Advertisement.Length4
-			if mode == aggregateAsMetalLB {
+			if mode == metalLBPrefixLength {
 				if a.Addr.Is6() {
 					length = r.Advertisement.Length6
 				}
@@ -96,7 +96,7 @@ func advertisedRoutes(a *announce.Announcement, nodes []string, mode aggregation
 // metalLBComparison finds the addresses and routes that MetalLB announces today and minato would not.
 type metalLBComparison struct {
 	*checker
-	after          *announce.Plan // minato's plan after the switch
+	minatoPlan     *announce.Plan // minato's plan after the switch
 	nodes          []string
 	namesByFinding map[lossFinding][]string
 }
@@ -118,7 +118,7 @@ func (c metalLBComparison) recordLoss(name, text, advice string) {
 func compareWithMetalLB(parent *checker, speaker *appsv1.DaemonSet, after *announce.Plan, hasSpeaker map[string]bool) {
 	c := metalLBComparison{
 		checker:        parent,
-		after:          after,
+		minatoPlan:     after,
 		nodes:          slices.Sorted(maps.Keys(hasSpeaker)),
 		namesByFinding: map[lossFinding][]string{},
 	}
@@ -150,7 +150,7 @@ func (c metalLBComparison) compareAddresses() {
 
 	for _, d := range plan.Decisions {
 		for _, addr := range d.PreviousAddrs {
-			a := c.after.Lookup(addr)
+			a := c.minatoPlan.Lookup(addr)
 			inPool := a != nil && a.Reason != announce.NoPool
 			if inPool && !slices.Contains(d.Addrs, addr) {
 				c.recordLoss(addr.String()+" ("+d.Service.String()+": "+d.ReleaseReason+")",
@@ -163,17 +163,17 @@ func (c metalLBComparison) compareAddresses() {
 
 // compareAnnouncement records the layer 2 announcement and the BGP routes of one address that minato would not keep.
 func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, speakerNodes []string, release string) {
-	after := c.after.Lookup(before.Addr)
+	after := c.minatoPlan.Lookup(before.Addr)
 	if before.Node != "" && after.Node == "" {
 		c.recordLoss(describeAddress(before), "no node would announce these addresses on the LAN any more: %s",
-			c.removeExclusionAdvice())
+			c.removeExcludeLabelAdvice())
 	}
 
 	// Compare MetalLB's current routes with minato's. keptWithSameLength holds the routes that minato would advertise if
 	// it used MetalLB's prefix lengths.
-	kept := advertisedRoutes(after, c.nodes, aggregateAsMinato)
-	keptWithSameLength := advertisedRoutes(after, c.nodes, aggregateAsMetalLB)
-	current := advertisedRoutes(before, speakerNodes, aggregateAsMetalLB)
+	kept := advertisedRoutes(after, c.nodes, minatoPrefixLength)
+	keptWithSameLength := advertisedRoutes(after, c.nodes, metalLBPrefixLength)
+	current := advertisedRoutes(before, speakerNodes, metalLBPrefixLength)
 	byPeerAndLength := func(a, b peerRoute) int {
 		return cmp.Or(cmp.Compare(a.peer, b.peer), a.prefix.Bits()-b.prefix.Bits())
 	}
@@ -194,7 +194,7 @@ func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, sp
 				"would not: %s", "set dualStackAddressFamily in these BGPPeers, which needs the CRDs of MetalLB v0.15 or of "+
 				"minato; if the routers do not use these routes, set disableMP")
 		default:
-			c.recordLoss(name, "no node would advertise these routes any more: %s", c.removeExclusionAdvice())
+			c.recordLoss(name, "no node would advertise these routes any more: %s", c.removeExcludeLabelAdvice())
 		}
 	}
 }
@@ -235,7 +235,7 @@ func (c metalLBComparison) compareStatus(resource string, status unstructured.Un
 	// Then remove the peers to which minato would advertise the Service. Skip addresses without an endpoint or a pool.
 	var active, onLAN bool
 	for _, addr := range svc.LoadBalancerAddrs {
-		a := c.after.Lookup(addr)
+		a := c.minatoPlan.Lookup(addr)
 		if a == nil || a.Reason == announce.NoEndpoint || a.Reason == announce.NoPool {
 			continue
 		}

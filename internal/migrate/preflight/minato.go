@@ -147,7 +147,7 @@ func (c *checker) nextCommand(plan *migrationPlan) string {
 	}
 
 	switch {
-	case !c.isInstalled():
+	case !c.isMinatoInstalled():
 		return "install minato with the steps of this report"
 	case len(plan.beforeSwitch) > 0:
 		return "continue with the steps of this report"

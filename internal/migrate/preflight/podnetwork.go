@@ -58,21 +58,21 @@ func findOtherProxies(c *Cluster) (proxies []otherProxy) {
 		}
 	}
 
-	for _, d := range c.daemonSetsRunning("calico-node") {
+	for _, d := range c.daemonSetsOf("calico-node") {
 		container := findContainer(&d.Spec.Template.Spec, "calico-node")
 		if setting := c.CustomObjects.calicoBPFSetting(container); setting != "" {
 			addProxy("Calico", d, "eBPF mode, by "+setting)
 		}
 	}
 
-	for _, d := range c.daemonSetsRunning("kube-router") {
+	for _, d := range c.daemonSetsOf("kube-router") {
 		container := findContainer(&d.Spec.Template.Spec, "kube-router")
 		if enabled, _ := ContainerFlag(container, "run-service-proxy"); enabled != "false" {
 			addProxy("kube-router", d, "--run-service-proxy")
 		}
 	}
 
-	for _, d := range c.daemonSetsRunning("antrea-agent") {
+	for _, d := range c.daemonSetsOf("antrea-agent") {
 		for _, name := range configMapVolumes(&d.Spec.Template.Spec) {
 			var config struct {
 				AntreaProxy struct {
@@ -114,9 +114,9 @@ func (co CustomObjects) calicoBPFSetting(node *corev1.Container) string {
 	return ""
 }
 
-// checkFelix reports a Calico installation that uses nftables only because it detects kube-proxy's nftables table.
-func checkFelix(c *checker) {
-	for _, d := range c.daemonSetsRunning("calico-node") {
+// checkCalicoNFTables reports a Calico installation that uses nftables only because it detects kube-proxy's nftables table.
+func checkCalicoNFTables(c *checker) {
+	for _, d := range c.daemonSetsOf("calico-node") {
 		node := findContainer(&d.Spec.Template.Spec, "calico-node")
 		if strings.EqualFold(c.CustomObjects.felixNFTablesMode(node), "Auto") &&
 			c.CustomObjects.calicoBPFSetting(node) == "" {

@@ -17,8 +17,8 @@ const TopicPods = "pods"
 
 // Values of NameLabel for minato's Ingress pods and its controller.
 const (
-	ingressName    = "minato-ingress"
-	controllerName = "minato-controller"
+	ingressWorkloadName = "minato-ingress"
+	controllerName      = "minato-controller"
 )
 
 // forWorkload returns the pods of one of minato's workloads, except for failed pods.
@@ -40,7 +40,7 @@ func checkPods(c *checker, component Component) {
 		Proxy:        AgentName,
 		DNS:          DNSName,
 		LoadBalancer: controllerName,
-		Ingress:      ingressName,
+		Ingress:      ingressWorkloadName,
 	}
 
 	pods := c.MinatoPods.forWorkload(workloads[component])
@@ -96,8 +96,8 @@ func minatoDeployments(c *Cluster) []*appsv1.Deployment {
 	return deployments
 }
 
-// lacksPods reports whether a DaemonSet that is not stopped has fewer up-to-date pods than it should, or none at all.
-func lacksPods(d *appsv1.DaemonSet) bool {
+// lacksUpdatedPods reports whether a DaemonSet that is not stopped has fewer up-to-date pods than it should, or none at all.
+func lacksUpdatedPods(d *appsv1.DaemonSet) bool {
 	return !IsStopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
 }
 
@@ -112,7 +112,7 @@ type rejectedWorkload struct {
 func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 	for _, d := range c.Agents() {
 		events := filterItems(c.FailedCreateEvents, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
-		if lacksPods(d) && len(events) > 0 {
+		if lacksUpdatedPods(d) && len(events) > 0 {
 			last := slices.MaxFunc(events, func(a, b *corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
 			rejected = append(rejected, rejectedWorkload{Proxy, report.Fault{
 				Text:   "the API rejects the pods of DaemonSet " + namespacedName(d) + ": " + last.Message,
@@ -123,7 +123,7 @@ func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 
 	for _, d := range minatoDeployments(c) {
 		// The only other workload is the controller, which counts as part of the load balancer.
-		component := map[string]Component{DNSName: DNS, ingressName: Ingress}[d.Spec.Template.Labels[NameLabel]]
+		component := map[string]Component{DNSName: DNS, ingressWorkloadName: Ingress}[d.Spec.Template.Labels[NameLabel]]
 		for _, condition := range d.Status.Conditions {
 			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {
 				rejected = append(rejected, rejectedWorkload{cmp.Or(component, LoadBalancer), report.Fault{

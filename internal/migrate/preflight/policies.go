@@ -30,7 +30,7 @@ func checkPolicies(c *checker) {
 			}
 
 			onlyCoreDNS := appliesToSystemPod(&p, coreDNSLabels) && !appliesToSystemPod(&p, minatoLabels)
-			if onlyCoreDNS && c.needsAllowRules(minatoLabels, &p) {
+			if onlyCoreDNS && c.isIsolatedForRules(minatoLabels, &p) {
 				serverPolicies = append(serverPolicies, namespacedName(&p))
 			}
 		}
@@ -69,8 +69,8 @@ func appliesToSystemPod(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 	return p.Namespace == SystemNamespace && selectorMatches(&p.Spec.PodSelector, pod)
 }
 
-// needsAllowRules reports whether a pod in kube-system is isolated in a direction for which p has allow rules.
-func (c *Cluster) needsAllowRules(pod labels.Set, p *networkingv1.NetworkPolicy) bool {
+// isIsolatedForRules reports whether a pod in kube-system is isolated in a direction for which p has allow rules.
+func (c *Cluster) isIsolatedForRules(pod labels.Set, p *networkingv1.NetworkPolicy) bool {
 	if len(p.Spec.Ingress) > 0 && c.isIsolated(pod, networkingv1.PolicyTypeIngress) {
 		return true
 	}

@@ -34,7 +34,7 @@ func checkKubeProxy(c *checker) {
 		c.addImplementation(Proxy, "kube-proxy", "", plural.Count(len(static), "static pod")+", mode "+mode)
 		blockUnstoppableProxy(c, "no-daemonset", "kube-proxy runs as static pods, which the API cannot stop")
 	case c.HasBuiltInKubeProxy():
-		checkNodeArgs(c)
+		checkK3sProxySettings(c)
 		c.addImplementation(Proxy, "kube-proxy", "", "built into "+string(distro.name))
 		blockUnstoppableProxy(c, "no-daemonset", "kube-proxy is a part of "+string(distro.name)+", which the API cannot stop")
 	case !c.hasOtherProxy():
@@ -62,7 +62,7 @@ func blockUnstoppableProxy(c *checker, topic, text string) {
 		c.addBlocker(remedyUserAction, Proxy, topic, text,
 			"install minato, then turn kube-proxy off with the tool that created the cluster, if it allows that"+then)
 	default:
-		c.addBlocker(remedySteps, Proxy, topic, text, "install minato, then "+d.stopProxyHint+then)
+		c.addBlocker(remedyReportSteps, Proxy, topic, text, "install minato, then "+d.stopProxyHint+then)
 	}
 }
 

@@ -69,7 +69,7 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 		c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
 	setIf("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
 
-	setIf(beLiberalSetting, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
+	setIf(tcpBeLiberalSetting, "true", ptr.Deref(c.Conntrack.BeLiberal, false))
 	flags.setIfNotEmpty("conntrack-max-per-core", formatOptional(c.Conntrack.MaxPerCore))
 	flags.setIfNotEmpty("conntrack-min", formatOptional(c.Conntrack.Min))
 	flags.setIfNotEmpty("conntrack-tcp-timeout-established", formatOptional(c.Conntrack.EstablishedTimeout))
@@ -92,7 +92,7 @@ func formatOptional[T ~int | ~int64](value *T) string {
 // the cluster.
 func requiredProxyFlags(c *Cluster) AgentFlags {
 	var text, origin string
-	if sets := c.onlyTrusted(c.KubeProxies()); len(sets) > 0 { // checkKubeProxy reports errors
+	if sets := c.withoutTenantSets(c.KubeProxies()); len(sets) > 0 { // checkKubeProxy reports errors
 		text, origin, _ = c.proxyConfig(sets[0].Namespace, &sets[0].Spec.Template.Spec)
 	} else if static := c.StaticKubeProxies(); len(static) > 0 {
 		text, origin, _ = c.proxyConfig(SystemNamespace, &static[0].Spec)
@@ -124,7 +124,7 @@ func (c *Cluster) proxyConfig(namespace string, pod *corev1.PodSpec) (text, orig
 	}
 
 	readByAgents := namespace == SystemNamespace && slices.Contains(kube.KubeProxyConfigMaps(), configMap)
-	if readByAgents && !c.detectDistro().deletesProxyConfig {
+	if readByAgents && !c.detectDistro().disablingDeletesConfig {
 		return text, "ConfigMap " + configMap, nil
 	}
 	return text, "", nil
@@ -145,8 +145,8 @@ func addUncheckedProxyFinding(c *checker, err error) (mode string) {
 	return "unknown"
 }
 
-// checkNodeArgs reports the settings of k3s's built-in kube-proxy, once for each distinct configuration.
-func checkNodeArgs(c *checker) {
+// checkK3sProxySettings reports the settings of k3s's built-in kube-proxy, once for each distinct configuration.
+func checkK3sProxySettings(c *checker) {
 	seen := map[string]bool{"": true}
 	for _, n := range c.Nodes {
 		text := kubeproxy.ConfigFromNodeArgs(kubeproxy.NodeArgs(n.Annotations))
@@ -165,7 +165,7 @@ func checkProxySettings(c *checker, text, origin string) string {
 		return addUncheckedProxyFinding(c, err)
 	}
 	if settings.Mode == "nftables" {
-		checkFelix(c)
+		checkCalicoNFTables(c)
 	}
 
 	// Report the settings that minato ignores, except those that get a finding of their own.

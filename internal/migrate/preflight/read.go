@@ -154,11 +154,11 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 
 	listAll := metav1.ListOptions{}
 	policies, err := client.NetworkingV1().NetworkPolicies("").List(ctx, listAll)
-	if c.checkRead("NetworkPolicies", err) {
+	if c.readSucceeded("NetworkPolicies", err) {
 		c.NetworkPolicies = policies.Items
 	}
 	budgets, err := client.PolicyV1().PodDisruptionBudgets(SystemNamespace).List(ctx, listAll)
-	if c.checkRead("disruption budgets", err) {
+	if c.readSucceeded("disruption budgets", err) {
 		c.DisruptionBudgets = budgets.Items
 	}
 
@@ -167,10 +167,10 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 		c.readCustomObjects(ctx, client, otherProxyResources())
 	}
 
-	if !c.isInstalled() {
+	if !c.isMinatoInstalled() {
 		c.AdmissionErr = dryRunAgentPod(ctx, client)
 	}
-	if !c.isInstalled() && !c.hasOtherProxy() {
+	if !c.isMinatoInstalled() && !c.hasOtherProxy() {
 		c.readAPIServers(ctx, client)
 	}
 
@@ -179,7 +179,7 @@ func Read(ctx context.Context, client kubernetes.Interface) (*Cluster, error) {
 	}
 	if len(c.replaceableSpeakers()) > 0 || (c.AgentsServeLoadBalancers() && c.hasPools()) {
 		snapshot, err := c.ReadLoadBalancers(ctx, client)
-		if c.checkRead("MetalLB's configuration", err) {
+		if c.readSucceeded("MetalLB's configuration", err) {
 			c.LoadBalancers = snapshot
 		}
 	}
@@ -222,15 +222,15 @@ func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster,
 	c.readPrivilegedNamespaces(ctx, client)
 
 	ingresses, err := client.NetworkingV1().Ingresses("").List(ctx, listAll)
-	if c.checkRead("Ingresses", err) {
+	if c.readSucceeded("Ingresses", err) {
 		c.Ingresses = ingresses.Items
 	}
 	classes, err := client.NetworkingV1().IngressClasses().List(ctx, listAll)
-	if c.checkRead("IngressClasses", err) {
+	if c.readSucceeded("IngressClasses", err) {
 		c.IngressClasses = classes.Items
 	}
 	endpointSlices, err := client.DiscoveryV1().EndpointSlices(SystemNamespace).List(ctx, listAll)
-	if c.checkRead("the endpoints of DNS", err) {
+	if c.readSucceeded("the endpoints of DNS", err) {
 		// Keep the result non-nil even if it is empty, because nil means "not read".
 		c.DNSSlices = append([]discoveryv1.EndpointSlice{}, endpointSlices.Items...)
 	}
@@ -253,23 +253,23 @@ func (c *Cluster) readMinatoPods(ctx context.Context, client kubernetes.Interfac
 	namespaces := []string{SystemNamespace}
 	for _, d := range c.Agents() {
 		namespaces = append(namespaces, d.Namespace)
-		if !lacksPods(d) {
+		if !lacksUpdatedPods(d) {
 			continue
 		}
 
 		failedCreates := metav1.ListOptions{FieldSelector: "reason=FailedCreate,involvedObject.name=" + d.Name}
 		events, err := client.CoreV1().Events(d.Namespace).List(ctx, failedCreates)
-		if c.checkRead("the agents' Events", err) {
+		if c.readSucceeded("the agents' Events", err) {
 			c.FailedCreateEvents = append(c.FailedCreateEvents, events.Items...)
 		}
 	}
 
-	names := []string{AgentName, DNSName, ingressName, controllerName}
+	names := []string{AgentName, DNSName, ingressWorkloadName, controllerName}
 	minatoPods := metav1.ListOptions{LabelSelector: NameLabel + " in (" + strings.Join(names, ",") + ")"}
 	slices.Sort(namespaces)
 	for _, namespace := range slices.Compact(namespaces) {
 		pods, err := client.CoreV1().Pods(namespace).List(ctx, minatoPods)
-		if c.checkRead("minato's pods", err) {
+		if c.readSucceeded("minato's pods", err) {
 			c.MinatoPods = append(c.MinatoPods, pods.Items...)
 		}
 	}
@@ -280,7 +280,7 @@ func (c *Cluster) readMinatoPods(ctx context.Context, client kubernetes.Interfac
 // list pods in every namespace.
 func (c *Cluster) readPrivilegedNamespaces(ctx context.Context, client kubernetes.Interface) {
 	c.privilegedNamespaces = map[string]bool{SystemNamespace: true}
-	for _, d := range filterItems(c.DaemonSets, claimsHostNetwork) {
+	for _, d := range filterItems(c.DaemonSets, schedulesHostNetworkPods) {
 		if _, checked := c.privilegedNamespaces[d.Namespace]; checked {
 			continue
 		}
@@ -296,7 +296,7 @@ func (c *Cluster) readPrivilegedNamespaces(ctx context.Context, client kubernete
 // readAPIServers fills APIServers from the EndpointSlice of the Service default/kubernetes.
 func (c *Cluster) readAPIServers(ctx context.Context, client kubernetes.Interface) {
 	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{})
-	if !c.checkRead("the endpoints of the API", err) || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
+	if !c.readSucceeded("the endpoints of the API", err) || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
 		return
 	}
 
@@ -309,7 +309,7 @@ func (c *Cluster) readAPIServers(ctx context.Context, client kubernetes.Interfac
 
 func (c *Cluster) readConfigMap(ctx context.Context, client kubernetes.Interface, namespace, name string) {
 	m, err := client.CoreV1().ConfigMaps(namespace).Get(ctx, name, metav1.GetOptions{})
-	if c.checkRead("ConfigMap "+namespace+"/"+name, err) {
+	if c.readSucceeded("ConfigMap "+namespace+"/"+name, err) {
 		c.ConfigMaps[namespace+"/"+name] = m
 	}
 }
@@ -329,14 +329,14 @@ func (c *Cluster) readCustomObjects(
 		}
 
 		list, err := custom.Resource(kind).List(ctx, metav1.ListOptions{})
-		if c.checkRead(name, err) {
+		if c.readSucceeded(name, err) {
 			c.CustomObjects[name] = list.Items
 		}
 	}
 }
 
-// checkRead reports whether a read succeeded. It records any error other than NotFound in ReadErrors.
-func (c *Cluster) checkRead(what string, err error) bool {
+// readSucceeded reports whether a read succeeded. It records any error other than NotFound in ReadErrors.
+func (c *Cluster) readSucceeded(what string, err error) bool {
 	if err != nil && !apierrors.IsNotFound(err) {
 		c.ReadErrors = append(c.ReadErrors, fmt.Errorf("read %s: %w", what, err))
 	}
@@ -366,7 +366,7 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 		}
 	}
 
-	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.daemonSetsRunning("antrea-agent")) {
+	for _, d := range slices.Concat(c.KubeProxies(), c.Agents(), c.daemonSetsOf("antrea-agent")) {
 		addMounted(d.Namespace, &d.Spec.Template.Spec)
 	}
 	if d := c.MinatoDNS(); d != nil {

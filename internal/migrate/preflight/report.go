@@ -78,9 +78,9 @@ type Item struct {
 type remedy int
 
 const (
-	remedyUserAction remedy = iota // the user must fix the cause first
-	remedySteps                    // the steps in the report resolve it
-	remedyNone                     // the component cannot be migrated
+	remedyUserAction  remedy = iota // the user must fix the cause first
+	remedyReportSteps               // the steps in the report resolve it
+	remedyNone                      // the component cannot be migrated
 )
 
 func (i Item) String() string { return strings.TrimSuffix(i.Text+"; "+i.Advice, "; ") }
@@ -104,7 +104,7 @@ func Check(cluster *Cluster) Report {
 
 	checks := []func(*checker){
 		checkKubeProxy, checkOtherProxies, checkCilium, checkNodes, checkDNS, checkCorefile, checkLoadBalancers,
-		checkAllocation, checkMetalLBSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
+		checkAddressAllocation, checkMetalLBSwitch, checkIngress, checkTakeOvers, checkPolicies, checkKubeadm, checkMinato,
 		checkKubeProxyAlert, checkCoreDNSCharts, checkDistribution, checkComponents,
 	}
 	for _, check := range checks {

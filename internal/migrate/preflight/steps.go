@@ -47,11 +47,11 @@ type migrationPlan struct {
 	hasAgents           bool // the installation includes agents
 	servesLoadBalancers bool // the agents include the loadbalancer component
 
-	beforeSwitch []Step
-	afterSwitch  []Step
-	optional     []Step
-	beforeRevert []Step
-	afterRemoval []Step
+	beforeSwitch   []Step
+	afterSwitch    []Step
+	optionalSteps  []Step
+	beforeRevert   []Step
+	afterUninstall []Step
 }
 
 func (p *migrationPlan) willSwitch(component Component) bool {
@@ -84,14 +84,14 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	if slices.Contains(components, Proxy) && !c.hasBlocker(Proxy, remedyNone) {
 		// A kube-proxy that the user has just disabled leaves its rules behind, and only a switch removes them.
 		proxySwitched := c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] != ""
-		hasLeftoverRules := c.isInstalled() && c.needsDNSSwitch() && !proxySwitched
+		hasLeftoverRules := c.isMinatoInstalled() && c.needsDNSSwitch() && !proxySwitched
 		needsSwitch := AnyRunning(c.KubeProxies()) || c.hasKubeProxyWithoutDaemonSet() || hasLeftoverRules
 		const served = true
 		classify(Proxy, needsSwitch, served)
 	}
 
 	// Plan DNS unless it cannot be migrated, or minato was installed without its DNS pods.
-	if !c.hasBlocker(DNS, remedyNone) && (!c.isInstalled() || c.MinatoDNS() != nil) {
+	if !c.hasBlocker(DNS, remedyNone) && (!c.isMinatoInstalled() || c.MinatoDNS() != nil) {
 		classify(DNS, c.needsDNSSwitch(), values.DNS.Serve || c.MinatoServesDNS())
 	}
 
@@ -102,7 +102,7 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	}
 
 	plan.addCoreDNSChartSteps(c.Cluster)
-	plan.addEdgeSteps(c.Cluster)
+	plan.addMetalLBAndNginxSteps(c.Cluster)
 	return plan
 }
 
@@ -127,8 +127,8 @@ func (p *migrationPlan) buildSteps(c *checker) Steps {
 			`minato doctor --context "$(kubectl config current-context)"`))
 	}
 
-	steps.Optional = p.optional
-	steps.Rollback = slices.Concat(p.beforeRevert, p.rollbackSteps(c), p.afterRemoval)
+	steps.Optional = p.optionalSteps
+	steps.Rollback = slices.Concat(p.beforeRevert, p.rollbackSteps(c), p.afterUninstall)
 	return steps
 }
 
@@ -136,7 +136,7 @@ func (p *migrationPlan) buildSteps(c *checker) Steps {
 func installSteps(c *checker) (steps []Step) {
 	values := c.report.Values
 	hasAgents := len(values.Agent.Components) > 0
-	if c.isInstalled() {
+	if c.isMinatoInstalled() {
 		if missing := c.missingSettings(values.Agent.Config); len(missing) > 0 {
 			steps = append(steps, newStep("Upgrade the chart with these values below agent.config: "+missing.String()+"."))
 		}
@@ -204,20 +204,20 @@ func (p *migrationPlan) addCoreDNSChartSteps(c *Cluster) {
 	}
 }
 
-// addEdgeSteps adds the optional steps that replace MetalLB and ingress-nginx.
-func (p *migrationPlan) addEdgeSteps(c *Cluster) {
+// addMetalLBAndNginxSteps adds the optional steps that replace MetalLB and ingress-nginx.
+func (p *migrationPlan) addMetalLBAndNginxSteps(c *Cluster) {
 	if p.servesLoadBalancers && AnyRunning(c.metalLBSpeakers()) {
-		p.optional = append(p.optional, newStep("Replace MetalLB; see docs/migrate/metallb.md.",
+		p.optionalSteps = append(p.optionalSteps, newStep("Replace MetalLB; see docs/migrate/metallb.md.",
 			MigrateCommand("switch", []Component{LoadBalancer}, nil)))
 	}
 
 	takeOvers := c.TakeOvers()
 	switch {
 	case slices.ContainsFunc(takeOvers, (*TakeOver).isPending):
-		p.optional = append(p.optional, newStep("Move the address of ingress-nginx to minato.",
+		p.optionalSteps = append(p.optionalSteps, newStep("Move the address of ingress-nginx to minato.",
 			MigrateCommand("switch", []Component{Ingress}, nil)))
 	case len(takeOvers) == 0 && len(c.nginxControllers()) > 0:
-		p.optional = append(p.optional, newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
+		p.optionalSteps = append(p.optionalSteps, newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
 			"see docs/migrate/ingress-nginx.md.", "minato migrate ingress"))
 	}
 }
@@ -241,7 +241,7 @@ func (p *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 	}
 
 	const text = "Uninstall minato. The LoadBalancer IPs, Ingresses and Gateways that it serves stop working."
-	if !c.isInstalled() {
+	if !c.isMinatoInstalled() {
 		return append(steps, newStep(text, "helm uninstall minato -n "+InstallNamespace))
 	}
 

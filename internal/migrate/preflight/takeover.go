@@ -108,16 +108,18 @@ func (c *NginxController) clientTargetPort(p corev1.ServicePort) int32 {
 
 // TakeOver pairs a class of minato's Ingress pods with the ingress-nginx installation that they replace.
 type TakeOver struct {
-	Class        string
-	Deployment   *appsv1.Deployment // nil after minato was uninstalled
-	Nginx        *NginxController   // nil if there is none
-	Services     []*corev1.Service  // send clients to Nginx, or did so before the switch
-	policy       model.IngressPolicy
-	proxyService *corev1.Service // Service of Deployment; nil if it is missing
+	Class         string
+	Deployment    *appsv1.Deployment // nil after minato was uninstalled
+	Nginx         *NginxController   // nil if there is none
+	Services      []*corev1.Service  // send clients to Nginx, or did so before the switch
+	policy        model.IngressPolicy
+	minatoService *corev1.Service // Service of Deployment; nil if it is missing
 }
 
 // ingressDeployments returns the workloads of minato's Ingress pods.
-func (w *Workloads) ingressDeployments() []*appsv1.Deployment { return w.minatoWorkloads(ingressName) }
+func (w *Workloads) ingressDeployments() []*appsv1.Deployment {
+	return w.minatoWorkloads(ingressWorkloadName)
+}
 
 // ingressPolicy returns the Ingress settings from the configuration file of one of minato's pods. It ignores invalid
 // values, which the pods report themselves.
@@ -165,7 +167,7 @@ func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 		if i := slices.IndexFunc(controllers, t.replacesController); i >= 0 {
 			t.Nginx = controllers[i]
 		}
-		t.proxyService = findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == namespacedName(d) })
+		t.minatoService = findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == namespacedName(d) })
 		byClass[t.Class] = t
 	}
 

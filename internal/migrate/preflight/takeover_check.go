@@ -28,7 +28,7 @@ func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Inter
 	listNodes := func(namespace string, selector *metav1.LabelSelector) (names []string, ok bool) {
 		options := metav1.ListOptions{LabelSelector: metav1.FormatLabelSelector(selector)}
 		pods, err := client.CoreV1().Pods(namespace).List(ctx, options)
-		if !c.checkRead("the pods in namespace "+namespace, err) {
+		if !c.readSucceeded("the pods in namespace "+namespace, err) {
 			return nil, false
 		}
 
@@ -48,7 +48,7 @@ func (c *Cluster) readTakeOverCheck(ctx context.Context, client kubernetes.Inter
 		Class:  t.Class,
 		Policy: t.policy,
 	})
-	if !c.checkRead("the routes of class "+t.Class, err) || !nginxRead || !minatoRead {
+	if !c.readSucceeded("the routes of class "+t.Class, err) || !nginxRead || !minatoRead {
 		return nil
 	}
 	return &TakeOverCheck{CutoverImpact: verdict, nginxNodes: nginxNodes, minatoNodes: minatoNodes}
@@ -102,8 +102,8 @@ func checkTakeOvers(parent *checker) {
 				"run it with an account that may read the cluster")
 		default:
 			c.checkIngresses()
-			c.checkStatus()
-			c.checkController()
+			c.checkPublishedAddress()
+			c.checkNginxWorkload()
 			for _, s := range t.Services {
 				c.checkPorts(s)
 				c.checkNodes(s)
@@ -138,9 +138,9 @@ func (c takeOverChecker) checkIngresses() {
 	}
 }
 
-// checkStatus reports the first reason why the address in the Ingresses' status would change after the switch.
+// checkPublishedAddress reports the first reason why the address in the Ingresses' status would change after the switch.
 // external-dns would publish such a change.
-func (c takeOverChecker) checkStatus() {
+func (c takeOverChecker) checkPublishedAddress() {
 	const addressFlag, serviceFlag = "publish-status-address", "publish-service"
 	advice := func(flag, value string) string {
 		return "add --" + flag + "=" + value + " to " + c.chartValuePath("config.take-over-flag")
@@ -195,8 +195,8 @@ func hasHostPorts(pod *corev1.PodSpec) bool {
 	})
 }
 
-// checkController reports an ingress-nginx that clients reach through host ports, or that another tool would restart.
-func (c takeOverChecker) checkController() {
+// checkNginxWorkload reports an ingress-nginx that clients reach through host ports, or that another tool would restart.
+func (c takeOverChecker) checkNginxWorkload() {
 	if hasHostPorts(&c.Nginx.Template.Spec) || len(c.Services) == 0 {
 		c.addClassFinding(Blocks, "host-ports",
 			"clients reach "+namespacedName(c.Nginx)+" at ports of its nodes, which two pods cannot share",
@@ -281,7 +281,7 @@ func (c takeOverChecker) checkNodes(svc *corev1.Service) {
 			advice)
 	case usesNodeAddresses:
 		// minato's pods run on every node that answers today.
-	case len(c.minatoNodes) > 0 && c.anyNodeInLoadBalancers(c.nginxNodes) && !c.anyNodeInLoadBalancers(c.minatoNodes):
+	case len(c.minatoNodes) > 0 && c.anyNodeEligibleForLB(c.nginxNodes) && !c.anyNodeEligibleForLB(c.minatoNodes):
 		c.addClassFinding(Blocks, "nodes",
 			"Service "+namespacedName(svc)+" has externalTrafficPolicy Local, and the nodes of minato's pods have "+
 				"the label "+corev1.LabelNodeExcludeBalancers, advice)
@@ -297,8 +297,8 @@ func (c takeOverChecker) checkNodes(svc *corev1.Service) {
 	}
 }
 
-// anyNodeInLoadBalancers reports whether at least one of the named nodes is not excluded from load balancers.
-func (c takeOverChecker) anyNodeInLoadBalancers(nodes []string) bool {
+// anyNodeEligibleForLB reports whether at least one of the named nodes is not excluded from load balancers.
+func (c takeOverChecker) anyNodeEligibleForLB(nodes []string) bool {
 	return slices.ContainsFunc(c.Nodes, func(n corev1.Node) bool {
 		_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return !excluded && slices.Contains(nodes, n.Name)
@@ -308,7 +308,7 @@ func (c takeOverChecker) anyNodeInLoadBalancers(nodes []string) bool {
 // checkExposure blocks the switch if minato's Service or host ports would admit more clients than any ingress-nginx
 // Service does.
 func (c takeOverChecker) checkExposure() {
-	if c.proxyService == nil {
+	if c.minatoService == nil {
 		c.addClassFinding(Blocks, "service",
 			"there is no Service "+namespacedName(c.Deployment)+", whose endpoints the old address would get",
 			"install the chart, and leave ingress out of agent.components")
@@ -316,27 +316,27 @@ func (c takeOverChecker) checkExposure() {
 	}
 
 	hostPorts := hasHostPorts(&c.Deployment.Spec.Template.Spec)
-	clusterInternal := c.proxyService.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts
+	clusterInternal := c.minatoService.Spec.Type == corev1.ServiceTypeClusterIP && !hostPorts
 	if clusterInternal || len(c.Services) == 0 {
 		return
 	}
 
-	if !slices.ContainsFunc(c.Services, c.admitsAllProxyClients) {
+	if !slices.ContainsFunc(c.Services, c.admitsAllMinatoClients) {
 		c.addClassFinding(Blocks, "exposure",
-			"Service "+namespacedName(c.proxyService)+" or its host ports allow clients that the Services of "+
+			"Service "+namespacedName(c.minatoService)+" or its host ports allow clients that the Services of "+
 				"ingress-nginx block",
 			"set "+c.chartValuePath("service.type")+"=ClusterIP, or give it the same ranges and annotations")
 	}
 }
 
-// admitsAllProxyClients reports whether an ingress-nginx Service admits every client that minato's own Service admits.
-func (c takeOverChecker) admitsAllProxyClients(s *corev1.Service) bool {
+// admitsAllMinatoClients reports whether an ingress-nginx Service admits every client that minato's own Service admits.
+func (c takeOverChecker) admitsAllMinatoClients(s *corev1.Service) bool {
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer && s.Spec.Type != corev1.ServiceTypeNodePort {
 		return false
 	}
 
 	// An internal load balancer admits fewer clients than a public one.
-	proxyIsPublic := c.proxyService.Spec.Type == corev1.ServiceTypeLoadBalancer && !isInternalLoadBalancer(c.proxyService)
+	proxyIsPublic := c.minatoService.Spec.Type == corev1.ServiceTypeLoadBalancer && !isInternalLoadBalancer(c.minatoService)
 	if proxyIsPublic && isInternalLoadBalancer(s) {
 		return false
 	}
@@ -346,7 +346,7 @@ func (c takeOverChecker) admitsAllProxyClients(s *corev1.Service) bool {
 	if len(nginxRanges) == 0 {
 		return true
 	}
-	proxyRanges := convertWithSourceRanges(c.proxyService).SourceRanges
+	proxyRanges := convertWithSourceRanges(c.minatoService).SourceRanges
 	return len(proxyRanges) > 0 && model.PrefixesCover(nginxRanges, proxyRanges)
 }
 

@@ -154,7 +154,7 @@ func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 	if workload != nil && workload.Kind == "DaemonSet" {
 		values.Kind = workload.Kind
 		values.Tolerations = workload.Spec.Template.Spec.Tolerations
-	} else if workload == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesAnywhere) {
+	} else if workload == nil && slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAnnouncesL2) {
 		// Cilium may announce the address from any node, so every node needs an Ingress pod.
 		values.Kind = "DaemonSet"
 		values.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
@@ -173,7 +173,7 @@ func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 	switch {
 	case isLoadBalancer && ptr.Deref(svc.Spec.LoadBalancerClass, "") != agentsClass:
 		values.Service.Class = ptr.Deref(svc.Spec.LoadBalancerClass, "none")
-	case !isLoadBalancer && agentsClass == "" && webPortsTaken(c):
+	case !isLoadBalancer && agentsClass == "" && serviceLBUsesHTTPPorts(c):
 		// k3s's ServiceLB already uses ports 80 and 443, and ignores a Service with a class.
 		values.Service.Class = model.LoadBalancerClass
 	}
@@ -182,7 +182,7 @@ func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 
 // defaultIngressWorkload returns the workload of the Ingress class "minato", or nil.
 func (c *Cluster) defaultIngressWorkload() *appsv1.Deployment {
-	other := func(d *appsv1.Deployment) bool { return d.Name != ingressName }
+	other := func(d *appsv1.Deployment) bool { return d.Name != ingressWorkloadName }
 	return cmp.Or(slices.DeleteFunc(c.ingressDeployments(), other)...)
 }
 
@@ -194,7 +194,7 @@ func (c *Cluster) defaultIngressService() *corev1.Service {
 	})
 }
 
-func (c *Cluster) isInstalled() bool { return len(c.Agents())+len(minatoDeployments(c)) > 0 }
+func (c *Cluster) isMinatoInstalled() bool { return len(c.Agents())+len(minatoDeployments(c)) > 0 }
 
 // chooseAgentComponents returns the value for agent.components. An existing installation keeps its components. A new
 // one gets the proxy and the load balancer, unless other software has to keep them.
@@ -204,10 +204,10 @@ func chooseAgentComponents(c *checker) []Component {
 	}
 
 	components := []Component{}
-	if !c.isInstalled() && !c.hasBlocker(Proxy, remedyNone) {
+	if !c.isMinatoInstalled() && !c.hasBlocker(Proxy, remedyNone) {
 		components = append(components, Proxy)
 	}
-	if !c.isInstalled() && !slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAllocates) {
+	if !c.isMinatoInstalled() && !slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumAllocatesLBIPs) {
 		components = append(components, LoadBalancer)
 	}
 	return components
@@ -219,16 +219,16 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 	if slices.Contains(components, Proxy) {
 		flags = requiredProxyFlags(c)
 		// Without any proxy, the ClusterIP of the API does not work yet, so the agents need its real addresses.
-		if !c.hasOtherProxy() && !c.isInstalled() {
+		if !c.hasOtherProxy() && !c.isMinatoInstalled() {
 			flags.setIfNotEmpty("api-server", strings.Join(c.APIServers, ","))
 		}
 		if len(c.ciliumDaemonSets()) > 0 {
-			flags[beLiberalSetting] = "true"
+			flags[tcpBeLiberalSetting] = "true"
 		}
 	}
 
 	// Move the agents' health port if another proxy may be listening on the default one.
-	installsBesideProxy := len(findOtherProxies(c)) > 0 && !c.isInstalled()
+	installsBesideProxy := len(findOtherProxies(c)) > 0 && !c.isMinatoInstalled()
 	if installsBesideProxy || slices.ContainsFunc(c.ciliumDaemonSets(), c.ciliumHoldsHealthPort) {
 		flags["health-port"] = fmt.Sprint(model.AlternateHealthPort)
 	}
@@ -259,11 +259,11 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 // cannot be migrated.
 func dnsValues(c *checker) DNSValues {
 	minatoDNS := c.MinatoDNS()
-	if minatoDNS == nil && (c.isInstalled() || c.hasBlocker(DNS, remedyNone)) {
+	if minatoDNS == nil && (c.isMinatoInstalled() || c.hasBlocker(DNS, remedyNone)) {
 		return DNSValues{Enabled: new(false)}
 	}
 
-	values := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPods(), ClusterIP: c.unclaimedClusterDNS()}
+	values := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPodWatch(), ClusterIP: c.unclaimedClusterDNS()}
 	// Serve queries without a switch if the cluster has no DNS, or if the installed chart already does so.
 	values.Serve = values.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
 	// If minato's chart has created the Service kube-dns, keep its address.

@@ -84,8 +84,8 @@ func containerFlags(c *corev1.Container) map[string]string {
 	return kubeproxy.ParseFlags(strings.Fields(commandLine))
 }
 
-// daemonSetsRunning returns the Linux DaemonSets with a container for program, including stopped ones.
-func (w *Workloads) daemonSetsRunning(program string) []*appsv1.DaemonSet {
+// daemonSetsOf returns the Linux DaemonSets with a container for program, including stopped ones.
+func (w *Workloads) daemonSetsOf(program string) []*appsv1.DaemonSet {
 	return filterItems(w.DaemonSets, func(d *appsv1.DaemonSet) bool {
 		pod := &d.Spec.Template.Spec
 		return findContainer(pod, program) != nil && pod.NodeSelector[corev1.LabelOSStable] != "windows"
@@ -107,10 +107,10 @@ func AnyRunning(sets []*appsv1.DaemonSet) bool {
 // hostNetwork pods, which a stopped DaemonSet lacks. So a stopped DaemonSet in an untrusted namespace is returned too,
 // but only if there is no trusted one.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
-	candidates := slices.DeleteFunc(w.daemonSetsRunning("kube-proxy"), func(d *appsv1.DaemonSet) bool {
+	candidates := slices.DeleteFunc(w.daemonSetsOf("kube-proxy"), func(d *appsv1.DaemonSet) bool {
 		return !d.Spec.Template.Spec.HostNetwork || (w.mayBelongToTenant(d) && !IsStopped(d))
 	})
-	if trusted := w.onlyTrusted(slices.Clone(candidates)); len(trusted) > 0 {
+	if trusted := w.withoutTenantSets(slices.Clone(candidates)); len(trusted) > 0 {
 		return trusted
 	}
 	return candidates
@@ -140,18 +140,18 @@ func (w *Workloads) Agents() []*appsv1.DaemonSet {
 	})
 }
 
-func claimsHostNetwork(d *appsv1.DaemonSet) bool {
+func schedulesHostNetworkPods(d *appsv1.DaemonSet) bool {
 	return d.Spec.Template.Spec.HostNetwork && d.Status.CurrentNumberScheduled > 0
 }
 
 // hasHostNetworkPods reports whether a DaemonSet asks for hostNetwork and its namespace really has such a pod.
 func (w *Workloads) hasHostNetworkPods(d *appsv1.DaemonSet) bool {
-	return claimsHostNetwork(d) && w.privilegedNamespaces[d.Namespace]
+	return schedulesHostNetworkPods(d) && w.privilegedNamespaces[d.Namespace]
 }
 
-// onlyTrusted removes, in place, the DaemonSets that a tenant may have created. Tenants must not be able to influence
+// withoutTenantSets removes, in place, the DaemonSets that a tenant may have created. Tenants must not be able to influence
 // minato's chart values.
-func (w *Workloads) onlyTrusted(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
+func (w *Workloads) withoutTenantSets(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
 	return slices.DeleteFunc(sets, w.mayBelongToTenant)
 }
 
