@@ -38,7 +38,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 		}
 
 		for _, c := range m.Ingresses {
-			if containsIgnoringRoot(ingresses, c) {
+			if hasSameResult(ingresses, c) {
 				continue
 			}
 			if len(sets) > 1 {
@@ -68,8 +68,8 @@ func (m Migration) isEmpty() bool {
 	return len(m.Ingresses) == 0 && len(m.Controllers) == 0
 }
 
-// containsIgnoringRoot reports whether checks already has the same result, from any alternative. c must have no Root.
-func containsIgnoringRoot(checks []IngressCheck, c IngressCheck) bool {
+// hasSameResult reports whether checks already has the same result, from any alternative. c must have no Root.
+func hasSameResult(checks []IngressCheck, c IngressCheck) bool {
 	return slices.ContainsFunc(checks, func(other IngressCheck) bool {
 		other.Root = ""
 		return reflect.DeepEqual(other, c)

@@ -98,7 +98,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 		}
 	}
 
-	migration.UpFlags, migration.Notes, migration.UpSteps = upFlags(replacements)
+	migration.UpFlags, migration.Notes, migration.UpSteps = minatoUpFlags(replacements)
 	otherClasses := map[string]bool{}
 	for _, i := range m.Ingresses {
 		c := m.checkIngress(i, replacements)

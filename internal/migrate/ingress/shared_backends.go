@@ -23,8 +23,8 @@ type canarySplit struct {
 	backend backend
 }
 
-// backendUse is a path of a non-canary Ingress that routes to a backend.
-type backendUse struct {
+// backendPath is a path of a non-canary Ingress that routes to a backend.
+type backendPath struct {
 	*model.Ingress
 	split canarySplit
 }
@@ -40,7 +40,7 @@ func (rp *replacement) findSharedBackends() map[model.IngressName]model.Finding 
 	}
 
 	splits := rp.canarySplits()
-	uses := rp.backendUses(splits)
+	uses := rp.pathsByBackend(splits)
 	for b, paths := range uses {
 		if haveSameSettings(paths) {
 			continue
@@ -81,9 +81,9 @@ func (rp *replacement) canarySplits() map[pathKey]canarySplit {
 	return splits
 }
 
-// backendUses groups the paths of all non-canary Ingresses by backend.
-func (rp *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][]backendUse {
-	uses := map[backend][]backendUse{}
+// pathsByBackend groups the paths of all non-canary Ingresses by backend.
+func (rp *replacement) pathsByBackend(splits map[pathKey]canarySplit) map[backend][]backendPath {
+	uses := map[backend][]backendPath{}
 	for i := range rp.snapshot.Ingresses() {
 		if !i.TakenOver || i.Canary != nil {
 			continue
@@ -92,7 +92,7 @@ func (rp *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][
 			for _, p := range r.Paths {
 				b := backend{i.Name.Namespace, p.Backend}
 				split := splits[pathKey{i.Name.Namespace, r.Host, p.Path}]
-				uses[b] = append(uses[b], backendUse{Ingress: i, split: split})
+				uses[b] = append(uses[b], backendPath{Ingress: i, split: split})
 			}
 		}
 	}
@@ -101,9 +101,9 @@ func (rp *replacement) backendUses(splits map[pathKey]canarySplit) map[backend][
 
 // haveSameSettings reports whether the paths of one backend agree about its canary, session cookie and hash. A path
 // without a session cookie agrees with any other.
-func haveSameSettings(uses []backendUse) bool {
+func haveSameSettings(uses []backendPath) bool {
 	// Compare with a path that has a session cookie, if there is one.
-	withCookie := slices.IndexFunc(uses, func(u backendUse) bool { return u.Policy().Affinity != nil })
+	withCookie := slices.IndexFunc(uses, func(u backendPath) bool { return u.Policy().Affinity != nil })
 	reference := uses[max(0, withCookie)]
 
 	for _, u := range uses {

@@ -10,14 +10,14 @@ import (
 	"minato/internal/source"
 )
 
-// upFlags returns the `minato up` flags for one process that serves all classes. notes describe what the flags cannot
+// minatoUpFlags returns the `minato up` flags for one process that serves all classes. notes describe what the flags cannot
 // express, and steps are shell script lines that must run first.
-func upFlags(replacements []*replacement) (flags, notes, steps []string) {
+func minatoUpFlags(replacements []*replacement) (flags, notes, steps []string) {
 	var classes []string
 	flags, notes = []string{}, []string{}
 	shareHosts := false
 	// The first class gets the default Ingress Service, and with it the node's ports.
-	replacements, sharedClass := moveSharedClassFirst(replacements)
+	replacements, sharedClass := moveHostPortClassFirst(replacements)
 	if sharedClass == "" && len(replacements) > 0 {
 		// minato's own class goes first, so that all other classes get their own addresses.
 		flags = append(flags, "--take-over-class="+source.DefaultIngressClass)
@@ -38,7 +38,7 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 
 			classes = append(classes, c.Class)
 			shareHosts = shareHosts || rp.config.ShareHosts
-			steps = append(steps, rp.upSteps(c, c.Class == sharedClass)...)
+			steps = append(steps, rp.setupScriptLines(c, c.Class == sharedClass)...)
 			if flag := "--take-over-class=" + c.Class; !slices.Contains(flags, flag) {
 				flags = append(flags, flag)
 			}
@@ -60,9 +60,9 @@ func upFlags(replacements []*replacement) (flags, notes, steps []string) {
 	return flags, slices.Compact(notes), steps
 }
 
-// moveSharedClassFirst finds the first replacement that needs the node's ports and can share them, moves it to the
+// moveHostPortClassFirst finds the first replacement that needs the node's ports and can share them, moves it to the
 // front, and returns its class. shared is empty if there is none.
-func moveSharedClassFirst(replacements []*replacement) (_ []*replacement, shared string) {
+func moveHostPortClassFirst(replacements []*replacement) (_ []*replacement, shared string) {
 	i := slices.IndexFunc(replacements, func(s *replacement) bool {
 		return s.usesHostPorts() && !s.proxyConfig().TrustedProxies.ProxyProtocol && len(s.sourceRanges()) == 0
 	})
@@ -79,9 +79,9 @@ func (rp *replacement) sourceRanges() []string {
 	return rp.Services[0].SourceRanges
 }
 
-// upSteps returns the script lines for one class. They name its Service, warn about newly opened ports, and apply the
+// setupScriptLines returns the script lines for one class. They name its Service, warn about newly opened ports, and apply the
 // source ranges of ingress-nginx's Service. shared is true for the class that uses the default Ingress Service.
-func (rp *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
+func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {
 		name = model.IngressService
@@ -97,12 +97,12 @@ func (rp *replacement) upSteps(c *model.ProxyConfig, shared bool) []string {
 
 	if ranges := rp.sourceRanges(); len(ranges) > 0 {
 		list, _ := json.Marshal(ranges) // cannot fail for strings
-		service := fmt.Sprintf(protectedServiceTemplate, name.Namespace, name.Name, list)
+		service := fmt.Sprintf(sourceRangesServiceJSON, name.Namespace, name.Name, list)
 		steps = append(steps, "echo "+shellQuote(service)+" | minato kubectl apply -f -")
 	}
 	return steps
 }
 
-const protectedServiceTemplate = `{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": %q, "name": %q},
+const sourceRangesServiceJSON = `{"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": %q, "name": %q},
   "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ipFamilyPolicy": "PreferDualStack",
   "ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}], "loadBalancerSourceRanges": %s}}`

@@ -75,13 +75,13 @@ func flagsToKeep(c *installation.Controller) (flags []string) {
 	return flags
 }
 
-var invalidKeyChars = regexp.MustCompile(`[^a-z0-9]+`)
+var invalidClassKeyChars = regexp.MustCompile(`[^a-z0-9]+`)
 
 // addClass adds the values for a replacement, and returns their key in ingress.classes.
 func (v *Values) addClass(rp *replacement) (key string) {
 	const maxKeyLength = 44 // leaves room for a numeric suffix
 	// Derive the key from the class name, and number it if that key is taken.
-	name := invalidKeyChars.ReplaceAllString(strings.ToLower(rp.mainClass()), "-")
+	name := invalidClassKeyChars.ReplaceAllString(strings.ToLower(rp.mainClass()), "-")
 	name = cmp.Or(strings.Trim(name[:min(len(name), maxKeyLength)], "-"), "nginx")
 	key = name
 	for n := 2; v.Ingress.Classes[key].Config.Class != ""; n++ {
