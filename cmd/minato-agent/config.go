@@ -34,7 +34,7 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 			return nil
 		}
 
-		text, err := flagText(f, s)
+		text, err := settingToFlagValue(f, s)
 		if err != nil {
 			return err
 		}
@@ -67,9 +67,9 @@ func givenFlags(fs *flag.FlagSet) map[string]bool {
 	return given
 }
 
-// flagText converts a setting from the file to its command-line form, joining lists with commas. A flag that implements
+// settingToFlagValue converts a setting from the file to its command-line form, joining lists with commas. A flag that implements
 // flag.Getter takes a single value. Any other flag has its own parser, which decides whether a list is valid.
-func flagText(f *flag.Flag, s flagfile.Setting) (string, error) {
+func settingToFlagValue(f *flag.Flag, s flagfile.Setting) (string, error) {
 	if f.Name == "take-over-flag" || f.Name == "take-over-default" { // their values may contain commas
 		return strings.Join(s.Values, "\n"), nil
 	}

@@ -45,7 +45,7 @@ func run(ctx context.Context, args []string) error {
 	logOptions := &slog.HandlerOptions{ReplaceAttr: redact.LogAttr}
 	cfg := agent.Config{Log: slog.New(slog.NewTextHandler(os.Stderr, logOptions))}
 	fs := newFlagSet(&cfg)
-	configFile, cleanup, started := addModeFlags(fs)
+	configFile, cleanup, checkStarted := addActionFlags(fs)
 	probe := addProbeFlags(fs)
 	_ = fs.Parse(args) // exits on error
 	if fs.NArg() > 0 {
@@ -62,7 +62,7 @@ func run(ctx context.Context, args []string) error {
 	if isEnabled(controlsocket.PodFlag) {
 		return controlsocket.Pipe(ctx, os.Stdin, os.Stdout)
 	}
-	if probe.server || probe.client || probe.request != "" {
+	if probe.runServer || probe.runClient || probe.requestJSON != "" {
 		return probe.run(ctx)
 	}
 
@@ -89,7 +89,7 @@ func run(ctx context.Context, args []string) error {
 	if *cleanup {
 		return agent.Cleanup(ctx)
 	}
-	if *started {
+	if *checkStarted {
 		return agent.CheckStarted(cfg.StateDir)
 	}
 
@@ -118,20 +118,20 @@ func recordExplicitFlags(fs *flag.FlagSet, cfg *agent.Config) {
 	cfg.MetricsAddrExplicit = given["metrics-address"]
 }
 
-// addModeFlags defines --config and the flags that select a one-off action, such as --version or --cleanup.
-func addModeFlags(fs *flag.FlagSet) (file *string, cleanup, started *bool) {
+// addActionFlags defines --config and the flags that select a one-off action, such as --version or --cleanup.
+func addActionFlags(fs *flag.FlagSet) (configFile *string, cleanup, checkStarted *bool) {
 	fs.Bool("version", false, "print the version and exit")
 	fs.Bool(cleanupKubeProxyFlag, false, "remove all rules left by kube-proxy, in any of its modes, and exit")
 	fs.Bool(awaitKubeProxyFlag, false, "wait up to two minutes until kube-proxy has rules on this node, and exit")
 	fs.Bool(controlsocket.PodFlag, false, "connect standard input and output to the minato-agent in this container; "+
 		"minato status and other commands run this")
-	file = new(string)
-	fs.Var(pathValue{file, flagfile.ExpandPath}, "config",
+	configFile = new(string)
+	fs.Var(pathValue{configFile, flagfile.ExpandPath}, "config",
 		"YAML `file` with more flags: each key is the name of a flag; the command line takes precedence")
 	cleanup = fs.Bool("cleanup", false, "remove all rules left by minato-agent and exit")
-	started = fs.Bool("started", false,
+	checkStarted = fs.Bool("started", false,
 		"exit without an error if the agent in this container serves the node; for a startup probe")
-	return file, cleanup, started
+	return configFile, cleanup, checkStarted
 }
 
 // newFlagSet sets the defaults in cfg and returns a flag set that is bound to it.

@@ -10,7 +10,7 @@ import (
 	"minato/internal/run/agent"
 )
 
-var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+var namespaceNamePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
 // addNamespaceFlag defines --agent-namespace, the namespace in which the agents are installed.
 func addNamespaceFlag(fs *flag.FlagSet, cfg *agent.Config) {
@@ -18,7 +18,7 @@ func addNamespaceFlag(fs *flag.FlagSet, cfg *agent.Config) {
 	fs.Func("agent-namespace", "`namespace` of the agents, with their Service minato-agent and their Lease "+
 		"minato-nodes; default: $POD_NAMESPACE, or kube-system",
 		func(name string) error {
-			if !namespaceName.MatchString(name) {
+			if !namespaceNamePattern.MatchString(name) {
 				return errors.New("give the name of a namespace, such as minato-system")
 			}
 			cfg.AgentNamespace = name

@@ -9,29 +9,29 @@ import (
 	"minato/internal/inspect/verify/probe"
 )
 
-// probeMode holds the flags that `minato verify` and `minato explain --probe` use to run this binary as a probe in a
+// probeFlags holds the flags that `minato verify` and `minato explain --probe` use to run this binary as a probe in a
 // container.
-type probeMode struct {
-	server, client bool
-	ports, request string
+type probeFlags struct {
+	runServer, runClient     bool
+	serverPorts, requestJSON string
 }
 
-func addProbeFlags(fs *flag.FlagSet) *probeMode {
-	m := new(probeMode)
-	fs.BoolVar(&m.server, "probe-server", false,
+func addProbeFlags(fs *flag.FlagSet) *probeFlags {
+	m := new(probeFlags)
+	fs.BoolVar(&m.runServer, "probe-server", false,
 		"run as a probe server, which only replies with this pod's name and the client IP")
-	fs.StringVar(&m.ports, "probe-ports", "8080/tcp,8080/udp", "comma-separated `ports` of --probe-server")
-	fs.BoolVar(&m.client, "probe-client", false, "run the probes read from standard input, print the results and exit")
-	fs.StringVar(&m.request, liveprobe.RequestFlag, "",
+	fs.StringVar(&m.serverPorts, "probe-ports", "8080/tcp,8080/udp", "comma-separated `ports` of --probe-server")
+	fs.BoolVar(&m.runClient, "probe-client", false, "run the probes read from standard input, print the results and exit")
+	fs.StringVar(&m.requestJSON, liveprobe.RequestFlag, "",
 		"make the connection that this `JSON` describes, print the result and exit")
 	return m
 }
 
-func (m *probeMode) run(ctx context.Context) error {
-	if m.request != "" {
-		return liveprobe.HandleRequest(ctx, m.request, os.Stdout)
+func (m *probeFlags) run(ctx context.Context) error {
+	if m.requestJSON != "" {
+		return liveprobe.HandleRequest(ctx, m.requestJSON, os.Stdout)
 	}
-	if m.client {
+	if m.runClient {
 		return probe.HandleRequest(ctx, os.Stdin, os.Stdout)
 	}
 
@@ -39,5 +39,5 @@ func (m *probeMode) run(ctx context.Context) error {
 	if name == "" {
 		name, _ = os.Hostname()
 	}
-	return probe.Serve(ctx, name, splitList(m.ports))
+	return probe.Serve(ctx, name, splitList(m.serverPorts))
 }

@@ -12,7 +12,7 @@ import (
 func TestPromisesOfFlags(t *testing.T) {
 	today := promises.Set{}
 	fs := newFlagSet(new(agent.Config))
-	addModeFlags(fs)
+	addActionFlags(fs)
 	addProbeFlags(fs)
 	fs.VisitAll(func(f *flag.Flag) {
 		today.Add("minato-agent", "--"+f.Name)
