@@ -41,27 +41,27 @@ type Options struct {
 // check examines one property of the machine. If run returns an error, the result is a warning that the check could not
 // be performed.
 type check struct {
-	name  string
-	quick bool // cheap enough for every start
-	run   func(context.Context, System, Options) (Finding, error)
+	name    string
+	isQuick bool // cheap enough for every start
+	run     func(context.Context, System, Options) (Finding, error)
 }
 
 var checks = []check{
-	{name: "kernel", quick: true, run: checkKernelVersion},
-	{name: "privileges", quick: true, run: checkPrivileges},
-	{name: "nf_tables", quick: true, run: checkServiceFeatures}, // a kernel upgrade can remove modules
-	{name: "links", quick: true, run: checkNodeFeatures},
-	{name: "containerd", quick: true, run: checkContainerd},
-	{name: "cgroups", quick: true, run: checkCgroups},
-	{name: "memory", quick: true, run: checkMemory},
-	{name: "disk", quick: true, run: checkDisk},
-	{name: "limits", quick: true, run: checkLimits},
-	{name: "clock", quick: true, run: checkClock},
-	{name: "forwarding", quick: true, run: checkIPForwarding},
+	{name: "kernel", isQuick: true, run: checkKernelVersion},
+	{name: "privileges", isQuick: true, run: checkPrivileges},
+	{name: "nf_tables", isQuick: true, run: checkServiceFeatures}, // a kernel upgrade can remove modules
+	{name: "links", isQuick: true, run: checkNodeFeatures},
+	{name: "containerd", isQuick: true, run: checkContainerd},
+	{name: "cgroups", isQuick: true, run: checkCgroups},
+	{name: "memory", isQuick: true, run: checkMemory},
+	{name: "disk", isQuick: true, run: checkDisk},
+	{name: "limits", isQuick: true, run: checkFileLimits},
+	{name: "clock", isQuick: true, run: checkClock},
+	{name: "forwarding", isQuick: true, run: checkIPForwarding},
 	{name: "ranges", run: checkAddressRanges},
 	{name: "firewall", run: checkFirewalls},
 	{name: "saved rules", run: CheckSavedTables},
-	{name: "port 10250", quick: true, run: checkKubeletPort},
+	{name: "port 10250", isQuick: true, run: checkKubeletPort},
 	{name: "port 80", run: checkHTTPPorts},
 	{name: "API port", run: checkAPIPort},
 }
@@ -73,7 +73,7 @@ func Run(ctx context.Context, sys System, opts Options) []Finding {
 
 // RunQuick performs the checks that are cheap enough for every start. At startup, only findings with level Fail matter.
 func RunQuick(ctx context.Context, sys System, opts Options) []Finding {
-	return runChecks(ctx, sys, opts, func(c check) bool { return c.quick })
+	return runChecks(ctx, sys, opts, func(c check) bool { return c.isQuick })
 }
 
 // CheckKernel returns an error if the kernel is too old or denies the privileges that minato needs. Without this check,

@@ -214,7 +214,7 @@ func checkDisk(_ context.Context, s System, opts Options) (Finding, error) {
 	return okFinding("%s free for %s", formatBytes(free), opts.StateDir)
 }
 
-func checkLimits(_ context.Context, s System, _ Options) (Finding, error) {
+func checkFileLimits(_ context.Context, s System, _ Options) (Finding, error) {
 	data, err := s.ReadFile("/proc/sys/fs/inotify/max_user_instances")
 	if err != nil {
 		return Finding{}, err

@@ -21,7 +21,7 @@ import (
 type module struct {
 	name, kernelOption string
 	chainType          string // "filter" or "nat"
-	rule               []nfnl.Expr
+	testRule           []nfnl.Expr
 	impact             string // see Feature.Impact
 }
 
@@ -46,20 +46,20 @@ func netfilterModules(f nfnl.Family) []module {
 	return []module{
 		nfTablesModule,
 		// nft_counter is part of nf_tables since Linux 5.17.
-		{name: "nft_counter", kernelOption: "NFT_COUNTER", chainType: "filter", rule: []nfnl.Expr{nfnl.Counter()}},
-		{name: "nft_ct", kernelOption: "NFT_CT", chainType: "filter", rule: []nfnl.Expr{nfnl.Ct(nfnl.CtState, register)}},
-		{name: "nft_numgen", kernelOption: "NFT_NUMGEN", chainType: "filter", rule: []nfnl.Expr{nfnl.Random(2, register)}},
+		{name: "nft_counter", kernelOption: "NFT_COUNTER", chainType: "filter", testRule: []nfnl.Expr{nfnl.Counter()}},
+		{name: "nft_ct", kernelOption: "NFT_CT", chainType: "filter", testRule: []nfnl.Expr{nfnl.Ct(nfnl.CtState, register)}},
+		{name: "nft_numgen", kernelOption: "NFT_NUMGEN", chainType: "filter", testRule: []nfnl.Expr{nfnl.Random(2, register)}},
 		{
 			name:         "nft_reject_" + familyName,
 			kernelOption: "NFT_REJECT",
 			chainType:    "filter",
-			rule:         []nfnl.Expr{nfnl.RejectPortUnreachable(f)},
+			testRule:     []nfnl.Expr{nfnl.RejectPortUnreachable(f)},
 		},
 		{
 			name:         "nft_dup_" + familyName,
 			kernelOption: "NFT_DUP_" + strings.ToUpper(familyName),
 			chainType:    "filter",
-			rule:         []nfnl.Expr{loadAddr, nfnl.Duplicate(register)},
+			testRule:     []nfnl.Expr{loadAddr, nfnl.Duplicate(register)},
 			impact: "connections break when a LoadBalancer IP moves to another node, " +
 				"and direct server return is unavailable",
 		},
@@ -67,12 +67,12 @@ func netfilterModules(f nfnl.Family) []module {
 			name:         "nft_compat",
 			kernelOption: "NFT_COMPAT",
 			chainType:    "filter",
-			rule:         []nfnl.Expr{xtables.MatchState(xtables.StateEstablishedRelated).Expr()},
+			testRule:     []nfnl.Expr{xtables.MatchState(xtables.StateEstablishedRelated).Expr()},
 			impact:       "minato cannot open the firewall of iptables, ufw or Docker",
 		},
 		{name: "nft_chain_nat", kernelOption: "NFT_NAT", chainType: "nat"},
-		{name: "nft_nat", kernelOption: "NFT_NAT", chainType: "nat", rule: []nfnl.Expr{loadAddr, nfnl.SNAT(f, register)}},
-		{name: "nft_masq", kernelOption: "NFT_MASQ", chainType: "nat", rule: []nfnl.Expr{nfnl.Masquerade()}},
+		{name: "nft_nat", kernelOption: "NFT_NAT", chainType: "nat", testRule: []nfnl.Expr{loadAddr, nfnl.SNAT(f, register)}},
+		{name: "nft_masq", kernelOption: "NFT_MASQ", chainType: "nat", testRule: []nfnl.Expr{nfnl.Masquerade()}},
 	}
 }
 
@@ -80,8 +80,8 @@ func netfilterModules(f nfnl.Family) []module {
 // missing.
 func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	for _, m := range netfilterModules(f) {
-		if m.name == "nft_numgen" && c.LacksExpr(f, m.rule...) {
-			m.rule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash works as a substitute
+		if m.name == "nft_numgen" && c.LacksExpr(f, m.testRule...) {
+			m.testRule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash works as a substitute
 		}
 
 		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chainType, Hook: nfnl.Input}
@@ -92,10 +92,10 @@ func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		b := nfnl.NewBatch()
 		b.AddTable(nfnl.Table{Family: f, Name: chain.Table})
 		b.AddChain(chain)
-		b.AddRule(nfnl.Rule{Family: f, Table: chain.Table, Chain: chain.Name, Exprs: m.rule})
+		b.AddRule(nfnl.Rule{Family: f, Table: chain.Table, Chain: chain.Name, Exprs: m.testRule})
 		if err := c.Commit(b); err != nil {
 			missing = append(missing, m.toFeature(err))
-			if m.rule == nil { // this module provides the chain type, so the later rules would fail too
+			if m.testRule == nil { // this module provides the chain type, so the later rules would fail too
 				return missing
 			}
 		}
