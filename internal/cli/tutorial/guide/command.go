@@ -38,7 +38,7 @@ func (g *Guide) runCommands(ctx context.Context, s tutorial.Step) error {
 			return err
 		}
 
-		line, err := g.makeRepeatable(ctx, tutorial.Expand(c.Line, g.values))
+		line, err := g.replaceIfExists(ctx, tutorial.Expand(c.Line, g.placeholderValues))
 		if err != nil {
 			return err
 		}
@@ -91,9 +91,9 @@ func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 // createCommandPattern matches the kubectl commands that fail if their object already exists.
 var createCommandPattern = regexp.MustCompile(`^(kubectl -n \S+) (?:create|expose) `)
 
-// makeRepeatable rewrites a kubectl create or expose command to replace its object, if an earlier attempt at the step
+// replaceIfExists rewrites a kubectl create or expose command to replace its object, if an earlier attempt at the step
 // has already created it. Otherwise it returns the original command, which is easier to read.
-func (g *Guide) makeRepeatable(ctx context.Context, line string) (string, error) {
+func (g *Guide) replaceIfExists(ctx context.Context, line string) (string, error) {
 	match := createCommandPattern.FindStringSubmatch(line)
 	if match == nil {
 		return line, nil

@@ -19,7 +19,7 @@ func (g *Guide) checkStep(ctx context.Context, s tutorial.Step) (*mismatch, erro
 			return nil, err
 		}
 
-		check, err := tutorial.ParseCheck(tutorial.Expand(e.Line, g.values))
+		check, err := tutorial.ParseCheck(tutorial.Expand(e.Line, g.placeholderValues))
 		if err != nil {
 			return nil, err
 		}
@@ -29,7 +29,7 @@ func (g *Guide) checkStep(ctx context.Context, s tutorial.Step) (*mismatch, erro
 			return nil, err
 		}
 		if got := check.Mismatch(g.Lang, result); got != "" {
-			return &mismatch{want: check.Describe(g.Lang), got: got, hint: tutorial.Expand(e.Hint, g.values)}, nil
+			return &mismatch{want: check.Describe(g.Lang), got: got, hint: tutorial.Expand(e.Hint, g.placeholderValues)}, nil
 		}
 	}
 	return nil, nil

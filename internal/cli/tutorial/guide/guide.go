@@ -50,7 +50,7 @@ type Guide struct {
 	IsTerminal  bool // Out is a terminal, so lines can be overwritten
 	Interactive bool // prompt the learner; otherwise run every command and stop at the first failed check
 
-	values map[string]string // placeholder values by name
+	placeholderValues map[string]string // placeholder values by name
 }
 
 // ErrQuit means that the learner quit before the end of the lesson.
@@ -69,7 +69,7 @@ const (
 
 // Run starts the lesson, or resumes it where the learner left off.
 func (g *Guide) Run(ctx context.Context) error {
-	g.values = tutorial.NodeValues(g.Nodes)
+	g.placeholderValues = tutorial.NodeValues(g.Nodes)
 	if err := g.ensureNamespace(ctx); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (g *Guide) runStep(ctx context.Context, index int) error {
 	if err := g.resolvePlaceholders(ctx, step.TextBeforeRun(), refreshKnownValues); err != nil {
 		return err
 	}
-	step = step.Expand(g.values)
+	step = step.Expand(g.placeholderValues)
 	g.printIntro(index, step)
 
 	action, err := g.runOrAwaitCommands(ctx, step)
@@ -170,7 +170,7 @@ func (g *Guide) printOutcome(ctx context.Context, index int) error {
 	if err := g.resolvePlaceholders(ctx, s.FullText(), keepKnownValues); err != nil {
 		return err
 	}
-	s = s.Expand(g.values)
+	s = s.Expand(g.placeholderValues)
 
 	fmt.Fprintln(g.Out, g.Colorize(StyleSuccess, "✓ "+g.Lang.Sprintf("as expected", "確認できました")))
 	if s.Outcome != "" {
@@ -189,16 +189,16 @@ const (
 // prints nothing, for example because its object does not exist yet, the value is left as it was.
 func (g *Guide) resolvePlaceholders(ctx context.Context, text string, refresh bool) error {
 	for _, v := range g.Lesson.ReferencedPlaceholders(text) {
-		if g.values[v.Name] != "" && !refresh {
+		if g.placeholderValues[v.Name] != "" && !refresh {
 			continue
 		}
 
-		result, err := captureWithTimeout(ctx, g.Host, tutorial.Expand(v.Command, g.values))
+		result, err := captureWithTimeout(ctx, g.Host, tutorial.Expand(v.Command, g.placeholderValues))
 		if err != nil {
 			return err
 		}
 		if out := strings.TrimSpace(result.Stdout); result.ExitCode == 0 && out != "" {
-			g.values[v.Name] = out
+			g.placeholderValues[v.Name] = out
 		}
 	}
 	return nil
@@ -208,7 +208,7 @@ func (g *Guide) resolvePlaceholders(ctx context.Context, text string, refresh bo
 // changed.
 func (g *Guide) resetPlaceholders() {
 	nodes := tutorial.NodeValues(g.Nodes)
-	maps.DeleteFunc(g.values, func(name, _ string) bool {
+	maps.DeleteFunc(g.placeholderValues, func(name, _ string) bool {
 		_, isNodeValue := nodes[name]
 		return !isNodeValue
 	})
