@@ -6,7 +6,7 @@ import (
 	"minato/internal/model"
 )
 
-// TraefikRoute is one route of an IngressRoute, an IngressRouteTCP or an IngressRouteUDP. Only explain reads them.
+// TraefikRoute is one route of an IngressRoute, IngressRouteTCP or IngressRouteUDP. minato does not serve it.
 type TraefikRoute struct {
 	Ref         model.ObjectRef
 	Index       int    // position in spec.routes
@@ -73,10 +73,10 @@ type ThirdPartyProblem struct {
 type ThirdPartyObjects struct {
 	Policies  map[string][]model.NetworkPolicy // by namespace; cluster-wide policies are under ""
 	HasCilium bool                             // there are Cilium policies, so Cilium enforces all policies
-	// EnvoyIngressPolicy is a policy with ingress rules for Cilium's own proxy; zero if there is none.
+	// EnvoyIngressPolicy names a policy whose ingress rules apply to Cilium's Envoy proxy. It is zero if there is none.
 	EnvoyIngressPolicy model.ObjectRef
 	Routes             []*TraefikRoute
-	// Problems are about the policies that their controller rejects, or that minato cannot read.
+	// Problems lists the policies that their controller rejects, or that minato cannot read.
 	Problems []ThirdPartyProblem
 	// UnreadPolicies and UnreadRoutes name the kinds that the account may not list.
 	UnreadPolicies, UnreadRoutes []string

@@ -21,7 +21,8 @@ type Controller struct {
 	Workload string           // such as "Deployment ingress-nginx/controller"; empty if the Controller is only assumed
 	Name     model.ObjectName // the workload's name
 	Flags    nginx.Flags
-	// Classes are the Ingress classes that minato must take over to replace it. The first one is the main class.
+	// Classes are the Ingress classes that minato must take over to replace this controller. The first one is the main
+	// class.
 	Classes        []string
 	IngressClasses []string // the Classes that exist as IngressClass objects
 	// Ingresses are the Ingresses that this controller serves.
@@ -42,7 +43,6 @@ type Controller struct {
 // Toleration is a pod's toleration. The alias is for packages that do not import Kubernetes types.
 type Toleration = corev1.Toleration
 
-// findControllers fills c.Ingresses and c.Controllers from the objects that were added.
 func (c *Cluster) findControllers(ctx context.Context) error {
 	slices.SortFunc(c.apiIngresses,
 		func(a, b *networkingv1.Ingress) int { return model.NameOf(a).Compare(model.NameOf(b)) })
@@ -53,8 +53,8 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	byName := func(a, b *workload) int { return a.name.Compare(b.name) }
 	slices.SortFunc(c.workloads, byName)
 	slices.SortFunc(c.pods, byName)
-	// Pods that no known workload owns become workloads of kind Pod. Further pods with the same arguments count as
-	// replicas.
+	// A pod without a known owner becomes a workload of kind Pod. Further ownerless pods with the same arguments count as
+	// its replicas.
 	for _, pod := range c.pods {
 		i := slices.IndexFunc(c.workloads, func(w *workload) bool { return w.ownsPod(pod) })
 		switch {
@@ -84,7 +84,6 @@ func (c *Cluster) findControllers(ctx context.Context) error {
 	return nil
 }
 
-// newController describes the installation that a workload runs, including its Services, classes and Ingresses.
 func (c *Cluster) newController(w *workload, flags nginx.Flags) *Controller {
 	spec := w.template.Spec
 	ctrl := &Controller{
@@ -115,7 +114,6 @@ func (c *Cluster) newController(w *workload, flags nginx.Flags) *Controller {
 	return ctrl
 }
 
-// assignClassesAndIngresses derives the classes of a controller from its flags, and then finds its Ingresses.
 func (c *Cluster) assignClassesAndIngresses(ctrl *Controller) {
 	annotationClass := cmp.Or(ctrl.Flags.Value("ingress-class"), "nginx")
 	controllerName := cmp.Or(ctrl.Flags.Value("controller-class"), "k8s.io/ingress-nginx")
@@ -126,18 +124,17 @@ func (c *Cluster) assignClassesAndIngresses(ctrl *Controller) {
 		}
 	}
 
-	// The class from --ingress-class is the main class.
 	if i := slices.Index(ctrl.Classes, annotationClass); i > 0 {
 		ctrl.Classes[0], ctrl.Classes[i] = ctrl.Classes[i], ctrl.Classes[0]
 	}
 
-	// specClasses are the values of spec.ingressClassName that the controller accepts. If no IngressClass belongs to the
-	// controller, it still serves Ingresses with the class annotation.
+	// specClasses are the values of spec.ingressClassName that the controller accepts. A controller without an
+	// IngressClass still serves the Ingresses that have its class annotation.
 	specClasses := slices.Clone(ctrl.Classes)
 	if len(ctrl.Classes) == 0 && c.classes[annotationClass] == nil {
 		ctrl.Classes = []string{annotationClass}
 		if c.unreadReason == ReasonNotInFiles || c.HasUnread("ingressclasses") {
-			specClasses = []string{annotationClass} // its IngressClass may exist
+			specClasses = []string{annotationClass} // the IngressClass may exist although it was not read
 		}
 	}
 
@@ -175,8 +172,8 @@ func (c *Cluster) assignIngresses(ctrl *Controller, annotationClass string, spec
 		}
 
 		ctrl.Ingresses[ing.Name] = ing
-		// minato selects Ingresses by their class annotation, so it must take over that class too. Skip the class if an
-		// IngressClass has the same name: minato would then also take the Ingresses of another controller.
+		// This Ingress is served under a class that ctrl.Classes lacks, so minato must take over that class too. Skip a class
+		// that has an IngressClass, because that IngressClass belongs to another controller.
 		if ing.Class != "" && c.classes[ing.Class] == nil && !slices.Contains(ctrl.Classes, ing.Class) {
 			ctrl.Classes = append(ctrl.Classes, ing.Class)
 		}

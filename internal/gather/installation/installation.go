@@ -42,13 +42,13 @@ type Cluster struct {
 	services      []*corev1.Service
 	workloads     []*workload
 	pods          []*workload
-	listedObjects source.MemoryReader // the Ingresses, classes and Services again, for Preview
+	listedObjects source.MemoryReader // the Ingresses, IngressClasses and Services, as a reader for Preview
 
 	reader       source.Reader // reads ConfigMaps and Secrets on demand
 	unreadReason string        // the reason to report when reader cannot see an object
 
 	mu          sync.Mutex
-	unreadNames map[kindAndReason][]string // nil names mean that the whole resource was not read
+	unreadNames map[kindAndReason][]string // a nil slice means that no object of the kind could be listed
 }
 
 type kindAndReason struct{ kind, reason string }
@@ -90,7 +90,7 @@ func FromCluster(ctx context.Context, client kube.API) (*Cluster, error) {
 		case k.IsOneOf(source.IngressKind, source.ServiceKind):
 			missing = append(missing, k.Resource)
 		default:
-			// The other kinds are optional. A nil entry records that the whole resource was not read.
+			// The other kinds are optional. A nil slice records that the kind could not be listed at all.
 			c.unreadNames[kindAndReason{k.Resource, reasonForbidden}] = nil
 			c.WorkloadsUnreadable = c.WorkloadsUnreadable || k.IsOneOf(source.PodKind)
 		}
@@ -224,7 +224,7 @@ func (c *Cluster) UnreadObjects() (lines []string) {
 	return lines
 }
 
-// HasUnread reports whether a whole resource, or any of the given objects of a kind, could not be read.
+// HasUnread reports whether a kind could not be listed at all, or any of the given objects could not be read.
 func (c *Cluster) HasUnread(kind string, objects ...model.ObjectName) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

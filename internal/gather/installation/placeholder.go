@@ -79,7 +79,6 @@ func (c *Cluster) placeholderCertificate() (map[string][]byte, error) {
 
 var hostNamePattern = regexp.MustCompile(`^(\*\.)?[\w-]+(\.[\w-]+)*$`)
 
-// appendValidHosts appends hosts to names, except hosts that are not valid in a certificate.
 func appendValidHosts(names []string, hosts ...string) []string {
 	for _, h := range hosts {
 		if hostNamePattern.MatchString(h) {

@@ -55,7 +55,6 @@ func (r *previewReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	case !source.IsUnreadable(err):
 		return err
 	case !q.IsSingleObject():
-		// Keep the message for Preview.ConfigMapSearchError.
 		r.configMapSearchError.Store(err.Error())
 		return nil
 	}

@@ -22,11 +22,11 @@ type Service struct {
 	Addresses []string // assigned or requested addresses, without ClusterIPs
 	Ports     []Port
 
-	// Annotations are the annotations that a second Service can have at the same time. ExclusiveAnnotations are the keys
-	// of those that claim an address, a DNS name or a load balancer.
+	// Annotations are the annotations that can be copied to a second Service. ExclusiveAnnotations are the keys of those
+	// that cannot, because they claim an address, a DNS name or a load balancer.
 	Annotations          map[string]string
 	ExclusiveAnnotations []string
-	LoadBalancerClass    string // loadBalancerClass
+	LoadBalancerClass    string
 	TrafficPolicy        string // externalTrafficPolicy
 	SourceRanges         []string
 }
@@ -75,9 +75,9 @@ func selectsWorkload(svc *corev1.Service, w *workload) bool {
 	return labels.ValidatedSetSelector(svc.Spec.Selector).Matches(labels.Set(w.template.Labels))
 }
 
-// AssumeService picks the Service for a controller whose workload was not found, so that its source ranges are not
-// lost. It uses the Service that is named like the ConfigMap or, without a ConfigMap, the Service of a default
-// installation.
+// AssumeService guesses the Service of a controller whose workload was not found, so that a migration keeps the
+// Service's loadBalancerSourceRanges. It picks the Service with the same name as configMap or, if configMap is zero,
+// ingress-nginx/ingress-nginx-controller.
 func (c *Cluster) AssumeService(ctrl *Controller, configMap model.ObjectName) {
 	name := cmp.Or(configMap, model.ObjectName{Namespace: "ingress-nginx", Name: "ingress-nginx-controller"})
 	for _, o := range c.services {
@@ -93,7 +93,8 @@ var (
 	exclusiveAnnotation = regexp.MustCompile(
 		`(?i)^external-dns\.|[/-](ips?|ipv[46]|address(es)?|loadBalancerIPs?|hostname|` +
 			`eip-allocations|pip-name|dns-label-name|load-?balancer[-.](id|name))$|^load-balancer\.hetzner\.cloud/name$`)
-	// droppedAnnotationPattern matches the annotations that tools write, or that concern only the old pods.
+	// droppedAnnotationPattern matches the annotations that a migration does not copy, because tools write them or they
+	// concern only the ingress-nginx pods.
 	droppedAnnotationPattern = regexp.MustCompile(`helm\.sh/|^kubectl\.|argoproj\.io/|fluxcd\.io/|cattle\.io/|^kapp\.|` +
 		`^prometheus\.io/|ip-allocated-from-pool$|neg-status$|^kube-vip\.io/(vipHost|hwaddr)$`)
 )

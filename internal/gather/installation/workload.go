@@ -33,11 +33,10 @@ type NginxContainer struct {
 	args      []string // the arguments after the binary's name
 }
 
-// nginxImagePattern matches the images of ingress-nginx, also those of Bitnami and Rancher. F5's controller is
-// "nginx-ingress".
+// nginxImagePattern matches the images of ingress-nginx, including Bitnami's and Rancher's. It does not match
+// "nginx-ingress", which is F5's controller.
 var nginxImagePattern = regexp.MustCompile(`(ingress-nginx[/-]controller|` + nginxBinary + `)(-chroot|-fips)?($|[:@])`)
 
-// appendIfNginx appends w if it runs ingress-nginx.
 func appendIfNginx(workloads []*workload, w workload) []*workload {
 	w.NginxContainer = FindNginxContainer(&w.template.Spec)
 	if w.NginxContainer == nil {
@@ -58,8 +57,8 @@ func FindNginxContainer(pod *corev1.PodSpec) *NginxContainer {
 			words = strings.Fields(strings.NewReplacer("\\\n", " ", `"`, "", "'", "").Replace(script))
 		}
 
-		// Look for the binary by its absolute path. Without one, binaryIndex is -1: the image decides, and all words count as
-		// arguments.
+		// Look for an absolute path to the nginx binary. If there is none, recognize the container by its image. binaryIndex
+		// is then -1, so all words become arguments.
 		binaryIndex := slices.IndexFunc(words, func(word string) bool {
 			return path.Base(word) == nginxBinary && word[0] == '/'
 		})
@@ -82,7 +81,8 @@ func (w *workload) ownsPod(pod *workload) bool {
 	return strings.HasPrefix(pod.name.Name, w.name.Name[:min(len(w.name.Name), maxPodNamePrefix)])
 }
 
-// maxPodNamePrefix is how much of a workload's name is sure to appear at the start of its pods' names.
+// maxPodNamePrefix is the number of characters of a workload's name that its pods' names are sure to start with.
+// Kubernetes may truncate a longer name.
 const maxPodNamePrefix = 47
 
 // variablePattern matches $(NAME), the shell forms ${NAME} and $NAME, and the escape $$.

@@ -59,7 +59,7 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	}
 
 	a.recordForbidden(k)
-	if !k.IsNamespaced() || k.Group == metallb.Group { // a partial list of MetalLB objects is useless
+	if !k.IsNamespaced() || k.Group == metallb.Group { // some of MetalLB's objects are of no use without the others
 		return nil
 	}
 
@@ -70,7 +70,7 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 			err = a.eachEndpointsAsSlice(ctx, q, yield)
 		}
 		if err == nil {
-			// The kind stays forbidden cluster-wide, but this namespace is now listed as readable.
+			// Record that the kind is readable in this namespace, although not cluster-wide.
 			a.recordForbidden(k, q.Namespace)
 		} else if !source.IsUnreadable(err) {
 			return fmt.Errorf("in namespace %s: %w", q.Namespace, err)
@@ -79,8 +79,9 @@ func (a *accountReader) Each(ctx context.Context, k source.Kind, q source.Query,
 	return nil
 }
 
-// eachConfigMap reads ConfigMaps. Only a forbidden Corefile counts as a missing permission for the resource; for other
-// forbidden ConfigMaps, the defaults apply. RKE2's CoreDNS ConfigMap is yielded under the usual name.
+// eachConfigMap yields the ConfigMaps of a query. If CoreDNS's ConfigMap is forbidden, it records a missing permission.
+// Any other forbidden ConfigMap is only remembered by name, and its defaults apply. RKE2 names the CoreDNS ConfigMap
+// differently, so that one is yielded under the standard name.
 func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield func(source.Object)) error {
 	err := a.api.Each(ctx, source.ConfigMapKind, q, yield)
 	if source.IsUnreadable(err) && q.IsSingleObject() && q.Namespace != model.DNSService.Namespace {
@@ -94,7 +95,7 @@ func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield
 	case isMainConfig && source.IsUnreadable(err):
 		a.recordForbidden(source.ConfigMapKind)
 	case isMainConfig && err == nil:
-		// The lookup under the usual name was allowed. Also try RKE2's name.
+		// Also look for the CoreDNS ConfigMap under the name that RKE2 uses.
 		q.Name = source.RKE2DNSConfigName
 		return a.eachConfigMap(ctx, q, func(o source.Object) {
 			renamed := *o.(*corev1.ConfigMap)
@@ -105,7 +106,6 @@ func (a *accountReader) eachConfigMap(ctx context.Context, q source.Query, yield
 		return err
 	}
 
-	// Only a forbidden ConfigMap gets here.
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -144,8 +144,8 @@ func (a *accountReader) unseenReason(o model.ObjectRef) string {
 	return "this account may not read it"
 }
 
-// missingPermission names the permission that the account lacks to list an object, or returns "". It is used for the
-// objects that a user can ask about.
+// missingPermission names the permission that the account lacks to list an Ingress, a Node or a Gateway API object. It
+// returns "" if none is lacking.
 func (a *accountReader) missingPermission(o model.ObjectRef) string {
 	resource := cmp.Or(gatewayResource(o.Kind), map[string]string{"Ingress": "ingresses", "Node": "nodes"}[o.Kind])
 	if a.canRead(resource, o.Namespace) {

@@ -16,12 +16,13 @@ import (
 	"minato/internal/source/gateway"
 )
 
-// completeAndConvert synthesizes the objects that routes need and that probably exist, and returns all objects in
-// converted form. It also adds missing namespaces and assumed labels to the given map.
+// completeAndConvert converts all Gateway API objects. It first synthesizes the Gateways, classes and grants that are
+// needed and probably exist, but were not read. It also adds missing namespaces and their assumed labels to namespaces.
 func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespace) (objects []*gateway.Object) {
 	sortedRefs := func() []model.ObjectRef { return slices.SortedFunc(maps.Keys(g.objects), model.ObjectRef.Compare) }
 	readRefs := sortedRefs()
-	for _, httpPass := range []bool{true, false} { // HTTP routes go first, so that HTTPS gets port 443
+	// HTTP routes go first, so that HTTPS listeners get port 443 before TLS listeners do
+	for _, httpPass := range []bool{true, false} {
 		for _, o := range readRefs {
 			isHTTP := o.Kind == model.KindHTTPRoute || o.Kind == model.KindGRPCRoute
 			if isRoute(o) && isHTTP == httpPass {
@@ -65,7 +66,6 @@ func (g *gatewayObjects) completeAndConvert(namespaces map[string]source.Namespa
 	return objects
 }
 
-// synthesize adds an object that was not read, and marks it as an assumption.
 func (g *gatewayObjects) synthesize(o model.ObjectRef, spec map[string]any) {
 	u := &unstructured.Unstructured{Object: map[string]any{"spec": spec}}
 	u.SetKind(o.Kind)
@@ -119,16 +119,16 @@ func (g *gatewayObjects) assumeParentGateways(route model.ObjectRef) {
 	}
 }
 
-// These patterns guess the protocol of a listener from its name or port. Any other name may mean either protocol.
+// These patterns guess a listener's protocol from a parentRef's sectionName and port.
 var (
 	httpsListenerPattern = regexp.MustCompile(`https|secure|tls|ssl|443`)
 	httpListenerPattern  = regexp.MustCompile(`http|^web$|80`)
 )
 
-// assumeListeners adds the listeners that a parentRef needs to the spec of a synthesized Gateway, and points the
-// parentRef at them. kind is the kind of the route.
+// assumeListeners adds listeners to spec, the spec of a synthesized Gateway, so that a route of the given kind can
+// attach. It rewrites parent, the route's parentRef, to select those listeners.
 func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
-	isPortTaken := func(port int64) bool { // TLSRoutes can share a listener
+	isPortTaken := func(port int64) bool { // a TLS listener does not count for a TLSRoute, which can share it
 		return slices.ContainsFunc(spec.objectList("listeners"), func(l jsonObject) bool {
 			return l["port"] == port && (kind != model.KindTLSRoute || l.stringField("protocol") != "TLS")
 		})
@@ -169,7 +169,7 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	delete(parent, "port")
 	switch {
 	case kind != model.KindHTTPRoute && kind != model.KindGRPCRoute:
-		// A TLS, TCP or UDP route. If it names no port, take the first free one from 443 (TLS) or 10000.
+		// If a TLS, TCP or UDP route names no port, use the first free port. Start at 443 for TLS, and at 10000 otherwise.
 		if !hasPort && protocol == "TLS" {
 			port = 443
 		} else if !hasPort {
@@ -196,8 +196,8 @@ func assumeListeners(spec jsonObject, kind string, parent jsonObject) {
 	}
 }
 
-// assumeReferenceGrants synthesizes a ReferenceGrant for each reference of an object into a namespace whose grants were not
-// read.
+// assumeReferenceGrants synthesizes a ReferenceGrant for each cross-namespace reference of from, if the grants of the
+// target namespace were not read.
 func (g *gatewayObjects) assumeReferenceGrants(from model.ObjectRef) {
 	assume := func(to model.ObjectRef, group string) {
 		if to.Namespace == from.Namespace {
@@ -235,8 +235,8 @@ func (g *gatewayObjects) assumeReferenceGrants(from model.ObjectRef) {
 	}
 }
 
-// assumeNamespaceLabels gives the namespace of a route the labels that the listeners of its parents require, if the Namespace
-// was not read.
+// assumeNamespaceLabels handles a route whose Namespace was not read. It assumes that the Namespace has the labels that
+// the listeners of the route's Gateways require in allowedRoutes.
 func (g *gatewayObjects) assumeNamespaceLabels(route model.ObjectRef, namespaces map[string]source.Namespace) {
 	name := route.Namespace
 	why := g.unseenReason(model.ObjectRef{Kind: "Namespace", ObjectName: model.ObjectName{Name: name}})

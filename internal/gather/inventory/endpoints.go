@@ -27,7 +27,6 @@ func (a *accountReader) eachEndpointsAsSlice(ctx context.Context, q source.Query
 	})
 }
 
-// subsetToSlice converts one subset of an Endpoints object to an EndpointSlice.
 func subsetToSlice(o *corev1.Endpoints, index int) *discoveryv1.EndpointSlice {
 	subset := o.Subsets[index]
 	s := &discoveryv1.EndpointSlice{

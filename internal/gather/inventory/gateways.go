@@ -59,7 +59,6 @@ func (n jsonObject) objectList(field string) (objects []jsonObject) {
 	return objects
 }
 
-// removeItems deletes the items of a list field for which match returns true.
 func (n jsonObject) removeItems(field string, match func(jsonObject) bool) {
 	if list, ok := n[field].([]any); ok {
 		n[field] = slices.DeleteFunc(list, func(item any) bool {
@@ -91,7 +90,6 @@ func (g *gatewayObjects) add(u *unstructured.Unstructured) {
 	g.objects[ref] = u.DeepCopy() // a Reader may share its objects
 }
 
-// spec returns the spec of an object; nil if there is none.
 func (g *gatewayObjects) spec(o model.ObjectRef) jsonObject {
 	if u := g.objects[o]; u != nil {
 		return jsonObject(u.Object).nestedObject("spec")
@@ -99,7 +97,6 @@ func (g *gatewayObjects) spec(o model.ObjectRef) jsonObject {
 	return nil
 }
 
-// addAssumptionf records something that could not be checked about an object, unless it is already recorded.
 func (g *gatewayObjects) addAssumptionf(o model.ObjectRef, format string, v ...any) {
 	assumption := g.assumptions[o]
 	if text := fmt.Sprintf(format, v...); !slices.Contains(assumption.Unchecked, text) {
@@ -127,8 +124,8 @@ func (g *gatewayObjects) belongsToMinato(parent model.ObjectRef) bool {
 
 func isRoute(o model.ObjectRef) bool { return strings.HasSuffix(o.Kind, "Route") }
 
-// removeControllerSpecificFields records the settings of an object that only another controller understands. It removes the ones
-// that would make minato reject a route rule.
+// removeControllerSpecificFields records as unchecked the settings that only another Gateway controller understands. It
+// removes those for which minato would reject a route rule.
 func (g *gatewayObjects) removeControllerSpecificFields(o model.ObjectRef) {
 	spec := g.spec(o)
 	markUnchecked := func(what string) { g.addAssumptionf(o, "%s of %s, which only its controller can apply", what, o) }

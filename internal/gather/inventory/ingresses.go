@@ -22,7 +22,8 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 
 	for _, o := range c.ingresses {
 		ing := ingress.Convert(o)
-		if c.nginxClasses[ing.Class] != nil { // the Builder converts it again, with the ConfigMap's defaults
+		// the snapshot's Builder converts it again, with the defaults of ingress-nginx's ConfigMap
+		if c.nginxClasses[ing.Class] != nil {
 			ingresses = append(ingresses, ing)
 			continue
 		}
@@ -32,8 +33,8 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 			ing = convertWithoutNginxAnnotations(o)
 		}
 
-		// The redirect and path defaults of nginx stay if the controller may be nginx. Requests for unsupported access
-		// protection stay only if the controller is known to be nginx or minato.
+		// Keep nginx's default HTTPS redirect and path matching if the controller may be nginx. Keep the Ingress's
+		// unsupported access protection only if the controller is known to be nginx or minato.
 		usesNginx := isNginxLike(controller) || isNginxLike(ing.Class)
 		mayUseNginx := ing.UseRegex || (ing.Class == "" && hasNginxClass)
 		if !usesNginx && !mayUseNginx {
@@ -47,7 +48,7 @@ func (c *collector) convertIngresses() (ingresses []*model.Ingress) {
 			ing.HasNginxOrgAnnotations = ing.HasNginxOrgAnnotations || strings.HasPrefix(key, "nginx.org/")
 		}
 
-		ing.Final = true // keeps the Builder from undoing these changes
+		ing.Final = true // keeps the snapshot's Builder from undoing these changes
 		ingresses = append(ingresses, ing)
 	}
 	return ingresses

@@ -33,8 +33,8 @@ type Object = runtime.Object
 
 // Inventory is what is known about a cluster.
 type Inventory struct {
-	// Snapshot treats every Ingress as served and has no certificates. It ignores access protection that minato does not
-	// support, because the cluster's own controller may support it.
+	// Snapshot contains every Ingress, whatever its class, but no certificates. Access protection that minato does not
+	// support is ignored for other controllers, which may support it.
 	Snapshot          *model.Snapshot
 	Pods              *podlookup.Lookup
 	Domain            string
@@ -46,7 +46,8 @@ type Inventory struct {
 	FlannelVXLAN      map[string]bool               // by node: whether it uses Flannel's VXLAN backend
 	CalicoTunnels     map[string][]netip.Addr       // by node: the addresses of its Calico tunnels
 	PolicyEngine      *netpol.EngineState           // set if `minato up` enforces NetworkPolicies
-	MachineAddrs      []netip.Addr                  // the addresses of model.HostDNSName under `minato up`
+	// under `minato up`, the machine's addresses, to which model.HostDNSName resolves
+	MachineAddrs []netip.Addr
 
 	ServiceLabels map[model.ServiceName]map[string]string
 	// Assumptions records what was assumed about Gateways and routes.
@@ -72,9 +73,9 @@ func FromObjects(ctx context.Context, objects []Object, unseen UnseenReasonFunc)
 	return c.Inventory, c.load(ctx, func(*source.Batch) {})
 }
 
-// collector is the source.Reader from which the snapshot of an Inventory is loaded. As objects pass through, it records
-// the facts that snapshots lack. It withholds Ingresses and Gateway API objects, which are added later, after they were
-// adapted to their controllers.
+// collector is a source.Reader that builds an Inventory. While the snapshot is loaded through it, it records the
+// details that a snapshot lacks. It holds back Ingresses and Gateway API objects, so that load can adapt them to their
+// controllers first.
 type collector struct {
 	reader source.Reader
 
@@ -83,7 +84,7 @@ type collector struct {
 	namespaces            map[string]source.Namespace
 	ingresses             []*networkingv1.Ingress
 	nginxClasses          map[string]*source.IngressClassObject // the classes of ingress-nginx
-	classesWithParameters []*networkingv1.IngressClass          // minato's classes only
+	classesWithParameters []*networkingv1.IngressClass          // minato's IngressClasses that set spec.parameters
 	gateways              gatewayObjects
 	addressPoolNamespace  string // empty if there is no IPAddressPool
 }
@@ -131,7 +132,8 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 				isNginxConfig := len(c.nginxClasses) > 0 && slices.Contains(policy.NginxConfigMapQueries(), in.Query)
 				return !isCorefile(in.Query) && !isNginxConfig
 			}
-			// The classes were read above. Pods are not needed: MetalLB and minato choose the same announcer.
+			// IngressClasses were read above. MetalLB's pods are not needed to tell which node announces an address, because
+			// MetalLB and minato choose the same node.
 			return in.IsOneOf(source.IngressClassKind, source.PodKind)
 		},
 		EditBatch: func(b *source.Batch) {
@@ -147,7 +149,7 @@ func (c *collector) load(ctx context.Context, amend func(*source.Batch)) error {
 		return err
 	}
 
-	if c.addressPoolNamespace == "" { // without pools, any other load balancer may be in use
+	if c.addressPoolNamespace == "" { // without IPAddressPools, the cluster may use another load balancer
 		s = s.Edit(func(e *model.Editor) { e.SetLoadBalancing(nil) })
 	}
 
@@ -205,12 +207,11 @@ func (c *collector) recordObject(k source.Kind, o source.Object) {
 	}
 }
 
-// addNode records the tunnels and external addresses of a Node.
 func (c *collector) addNode(o *corev1.Node) {
 	n := source.ConvertNode(o)
 	c.FlannelVXLAN[o.Name] = o.Annotations["flannel.alpha.coreos.com/backend-type"] == "vxlan"
 
-	// Collect the addresses of all tunnel types: with WireGuard, a node still has the address of its other tunnel.
+	// Check every Calico tunnel type, because a node with WireGuard also keeps its VXLAN or IPIP address.
 	for _, kind := range []string{"IPv4WireguardInterface", "IPv6WireguardInterface", "IPv4VXLANTunnel",
 		"IPv6VXLANTunnel", "IPv4IPIPTunnel"} {
 		if a, err := netip.ParseAddr(o.Annotations["projectcalico.org/"+kind+"Addr"]); err == nil {
@@ -218,7 +219,7 @@ func (c *collector) addNode(o *corev1.Node) {
 		}
 	}
 
-	// Any address that ConvertNode did not keep counts as external. Map it to the internal IP of the same family.
+	// Treat each address that is not in n.Addrs as external, and map it to the node's internal IP of the same family.
 	for _, address := range o.Status.Addresses {
 		a, err := netip.ParseAddr(address.Address)
 		internalIP := n.Addr(a.Is6())
@@ -238,7 +239,7 @@ func (c *collector) addService(o *corev1.Service) {
 	name := model.NameOf(o)
 	c.ServiceLabels[name] = o.Labels
 
-	// Kubespray and RKE2 give the Service another name, but the usual label.
+	// Kubespray and RKE2 do not name the DNS Service kube-dns, but they do give it the usual label.
 	looksLikeDNS := name.Namespace == model.DNSService.Namespace &&
 		o.Labels[model.DNSLabel] == model.DNSLabelValue && o.Spec.ClusterIP != corev1.ClusterIPNone
 	if name == model.DNSService || (c.DNSService.Name == "" && looksLikeDNS) {

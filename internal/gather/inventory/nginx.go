@@ -12,8 +12,8 @@ import (
 	"minato/internal/source/ingress"
 )
 
-// addClass records an IngressClass. To recognize ingress-nginx, it also checks the Helm chart's label, because each
-// additional installation has a different spec.controller.
+// addClass records an IngressClass. It recognizes ingress-nginx by spec.controller or by the Helm chart's label,
+// because a second installation uses a custom spec.controller.
 func (c *collector) addClass(o *networkingv1.IngressClass) {
 	c.Classes[o.Name] = model.IngressClass{
 		Controller: o.Spec.Controller,
@@ -26,8 +26,8 @@ func (c *collector) addClass(o *networkingv1.IngressClass) {
 	}
 }
 
-// setIngresses adds the withheld Ingresses to a batch. Only the classes of ingress-nginx get the settings of a
-// ConfigMap.
+// setIngresses adds the Ingresses that Each held back to a batch. An ingress-nginx ConfigMap applies only to the
+// Ingresses of ingress-nginx's classes.
 func (c *collector) setIngresses(b *source.Batch) {
 	ingresses := c.convertIngresses()
 	otherClasses := map[string]bool{}
@@ -43,14 +43,16 @@ func (c *collector) setIngresses(b *source.Batch) {
 	b.Ingresses.Replace(ingresses)
 }
 
-// isMinatoClass reports whether minato is the controller of a class. Manifests rarely have its IngressClass.
+// isMinatoClass reports whether minato is the controller of a class. It accepts minato's default class name even
+// without an IngressClass, because manifests rarely include one.
 func (c *collector) isMinatoClass(class string) bool {
 	controller := c.Classes[class].Controller
 	return controller == ingress.ControllerName || (controller == "" && class == source.DefaultIngressClass)
 }
 
-// adjustIngressProtection returns a snapshot in which only the Ingresses of other controllers are marked TakenOver. Those
-// controllers may support access protection that minato does not, so their Ingresses do not fail closed.
+// adjustIngressProtection returns a snapshot in which the Ingresses of other controllers do not fail closed, because
+// those controllers may support access protection that minato does not. It also clears TakenOver on minato's own
+// Ingresses.
 func (c *collector) adjustIngressProtection(s *model.Snapshot) *model.Snapshot {
 	return s.Edit(func(e *model.Editor) {
 		for i := range s.Ingresses() {

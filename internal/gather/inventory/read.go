@@ -85,7 +85,6 @@ func guessNodes(
 	endpointSlices []*source.SliceObject, pods *podlookup.Lookup, namespaces []string,
 ) (nodes []*model.Node) {
 	byName := map[string]*model.Node{}
-	// add creates a node the first time that its name is seen, and sets its address if one is given.
 	add := func(name, zone string, a netip.Addr) {
 		if byName[name] == nil && name != "" {
 			byName[name] = &model.Node{Name: name, Zone: zone, Ready: true}

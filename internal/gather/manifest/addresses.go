@@ -27,7 +27,6 @@ func validateRoutableIP(s string) []string {
 	return validateIP(s)
 }
 
-// routableIPValidator returns a validator like validateRoutableIP that also requires the given IP family.
 func routableIPValidator(family corev1.IPFamily) func(string) []string {
 	return func(s string) []string {
 		if validateIP(s) == nil && familyOf(s) != family {

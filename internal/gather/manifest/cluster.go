@@ -64,7 +64,6 @@ func (s *Set) buildCluster() error {
 		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: []string{servicesIPv4, servicesIPv6}},
 	})
 
-	// addNamespace creates a Namespace once, unless the files define a valid one. Cluster-scoped objects ("") need none.
 	namespaces := map[string]bool{"": true}
 	addNamespace := func(name string) {
 		if o := s.byKey[objectKey{"Namespace", "", name}]; !namespaces[name] && (o == nil || o.rejected) {
@@ -125,7 +124,6 @@ func (s *Set) addSystemObjects() {
 
 	for _, o := range system.objects {
 		if existing := s.byKey[o.objectKey]; existing == nil || existing.rejected {
-			// Without a document, the object counts as synthetic.
 			o.doc = nil
 			s.addObject(o)
 		}
@@ -200,7 +198,7 @@ func (s *Set) reserveAddresses(o *object, a *allocator) {
 		}
 	}
 
-	// Several objects may use these addresses. A nil owner only keeps the allocator from handing them out.
+	// Several objects may share these addresses, so record no owner. The entry still keeps them from being allocated.
 	for _, ip := range shared {
 		if _, known := a.owners[ip]; !known {
 			a.owners[ip] = nil
@@ -245,7 +243,6 @@ func ipv4OrIPv6[T ~string](family corev1.IPFamily, ipv4, ipv6 T) T {
 	return ipv4
 }
 
-// allocate assigns IP families, addresses and node ports to a Service.
 func (a *allocator) allocate(svc *corev1.Service) {
 	spec := &svc.Spec
 	if spec.Type == corev1.ServiceTypeExternalName {
@@ -311,7 +308,7 @@ func setFamilies(spec *corev1.ServiceSpec) {
 
 	spec.IPFamilyPolicy = cmp.Or(spec.IPFamilyPolicy, &policy)
 	if *spec.IPFamilyPolicy != corev1.IPFamilyPolicySingleStack && len(spec.IPFamilies) == 1 {
-		// Add the other family. The arguments are swapped on purpose.
+		// Append the other family: IPv6 if the first is IPv4, and the reverse.
 		spec.IPFamilies = append(spec.IPFamilies, ipv4OrIPv6(spec.IPFamilies[0], corev1.IPv6Protocol, corev1.IPv4Protocol))
 	}
 }

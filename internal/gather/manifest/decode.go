@@ -128,12 +128,12 @@ func (s *Set) readObject(o *object, discovered bool) {
 	}
 }
 
-// isArrayOfObjects reports whether a JSON array appears to contain Kubernetes objects.
 func isArrayOfObjects(array []byte) bool {
 	return bytes.Contains(array, []byte(`"apiVersion"`)) && document.DecodeLenient[[]rawHeader](array)[0].Metadata != nil
 }
 
-// recordNamespacelessSource notes that o is in the default namespace only because neither its source nor -n sets one.
+// recordNamespacelessSource records a kustomization or file that sets no namespace for o, if -n sets none either. Such
+// an object is read as "default", but may be applied to any namespace.
 func (s *Set) recordNamespacelessSource(o *object) {
 	if !s.Unrendered.hasRenderedDocuments || o.doc.Namespace() != "" || s.defaultNamespace != corev1.NamespaceDefault {
 		return
@@ -148,7 +148,6 @@ func (s *Set) recordNamespacelessSource(o *object) {
 	}
 }
 
-// readByKind determines an object's name and namespace, and passes the object to the reader for its kind.
 func (s *Set) readByKind(o *object) {
 	originalJSON := o.json
 	s.Placeholders.substituteObject(o)
@@ -166,8 +165,8 @@ func (s *Set) readByKind(o *object) {
 		o.namespace = ""
 	}
 
-	// Find the kind among those that this package decodes. If Kubernetes has no such kind, look for a misspelling: first
-	// of the decoded kinds, then of all kinds in the object's API version.
+	// Look up the kind in builtInKinds. If Kubernetes has no such kind, assume a typo. Search for a similar name first in
+	// builtInKinds, then among all kinds of the object's API version.
 	builtInIndex := slices.IndexFunc(builtInKinds, func(b builtInKind) bool { return b.kind() == o.kind })
 	isKnownKind := scheme.Scheme.Recognizes(schema.FromAPIVersionAndKind(o.apiVersion, o.kind)) ||
 		o.kind == "CustomResourceDefinition" || o.kind == "APIService"
@@ -184,9 +183,9 @@ func (s *Set) readByKind(o *object) {
 	switch group := o.apiGroup(); {
 	case strings.Contains(o.apiVersion+o.kind, "{{"):
 		s.rejectObject(o, "kind", document.ReasonUnrendered)
-	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // ignored; SOPS may encrypt even the kind
+	case isHelmTest(o), strings.HasPrefix(o.kind, "ENC["): // skip Helm tests, and objects whose kind SOPS has encrypted
 	case intendedKind != "":
-		if o.name == "" { // such as a List, which has no namespace either
+		if o.name == "" { // a nameless object, such as a misspelled List, has no namespace either
 			o.namespace = ""
 		}
 		s.rejectKind(o, intendedKind)
@@ -204,7 +203,7 @@ func (s *Set) readByKind(o *object) {
 	case builtInIndex >= 0:
 		s.decodeBuiltIn(o, builtInKinds[builtInIndex])
 		s.addObject(o)
-	case !isKnownKind: // it may be a kind of a newer Kubernetes
+	case !isKnownKind: // a newer Kubernetes release may define the kind
 		s.UnknownKinds = append(s.UnknownKinds, strings.TrimSuffix(o.kind+"."+group, "."))
 	}
 }
@@ -233,8 +232,8 @@ func similarKind(apiVersion, kind string) string {
 	return ""
 }
 
-// rejectKind rejects an object whose kind resembles the known kind closest. It suggests closest only for a likely typo,
-// because changing two letters can turn a short word into an unrelated one, such as Host into List.
+// rejectKind rejects an object with an unknown kind. closest is the most similar known kind. The message suggests
+// closest only for a likely typo, because similar short words can be unrelated, as Host and List are.
 func (s *Set) rejectKind(o *object, closest string) {
 	written := strings.ToLower(width.Narrow.String(o.kind))
 	known := strings.ToLower(closest)
@@ -263,7 +262,8 @@ func isHelmTest(o *object) bool {
 // addObject stores an object. As with `kubectl apply`, it replaces an earlier object of the same name.
 func (s *Set) addObject(o *object) {
 	first := s.byKey[o.objectKey]
-	// An invalid object replaces nothing. A replaced object is marked as rejected, which keeps it out of the cluster.
+	// An invalid object does not replace an earlier one. When a valid object does, mark the earlier one as rejected to
+	// keep it out of the simulated cluster.
 	if first != nil && o.rejected {
 		return
 	}
@@ -317,8 +317,8 @@ func (s *Set) decodeBuiltIn(o *object, b builtInKind) {
 	o.workload = parseWorkload(o)
 
 	for _, fieldErr := range validateObject(o) {
-		// An error in a field with a variable is not the manifest's fault. Ignore it if the field got a stand-in value. If
-		// the field was removed instead, leave the object out with only a warning.
+		// A field that holds a variable may be valid with the real value. Ignore the error if the field got a stand-in. If
+		// the field was removed for lack of a stand-in, warn and leave the object out.
 		switch value := o.variableAt(fieldErr.Field); {
 		case value == nil:
 			s.rejectObject(o, fieldErr.Field, "the API rejects it: "+fieldErr.Error())
@@ -356,8 +356,8 @@ func describeDecodeError(text []byte, err error) (field, reason string) {
 		return "", "the API rejects it: " + err.Error()
 	}
 
-	// Prefer the path at the error's offset, which includes list indexes. For a type with its own decoder, such as
-	// targetPort, the offset is relative to the value and leads to another field. Use the error's own path then.
+	// Derive the field path from the error's byte offset, because typeErr.Field lacks list indexes. The offset is wrong
+	// for a type with its own decoder, such as targetPort, so fall back to typeErr.Field if the two disagree.
 	field = fieldAtOffset(text, typeErr.Offset)
 	if last := typeErr.Field[strings.LastIndex(typeErr.Field, ".")+1:]; !strings.Contains(field, last) {
 		field = typeErr.Field
@@ -398,7 +398,7 @@ func fieldAtOffset(text []byte, offset int64) string {
 		for i := 0; decoder.More(); i++ {
 			next := fmt.Sprintf("%s[%d]", path, i)
 			if token == json.Delim('{') {
-				name, _ := decoder.Token() // an error recurs when the value is read
+				name, _ := decoder.Token() // on error, the visit call below fails too
 				next = fmt.Sprint(path, ".", name)
 			}
 			if found, ok := visit(next); ok {

@@ -79,7 +79,6 @@ func hasNodePorts(spec *corev1.ServiceSpec) bool {
 	return spec.Type == corev1.ServiceTypeNodePort || spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// isExternal reports whether a Service is reachable from outside the cluster.
 func isExternal(spec *corev1.ServiceSpec) bool {
 	return hasNodePorts(spec) || (spec.Type == corev1.ServiceTypeClusterIP && len(spec.ExternalIPs) > 0)
 }

@@ -44,7 +44,6 @@ func (s *Set) buildEndpointSlices(svc *corev1.Service) (objects []runtime.Object
 	return objects
 }
 
-// ensureSlice returns the slice for a family and ports, and creates it if necessary.
 func (b *sliceBuilder) ensureSlice(
 	family corev1.IPFamily, ports []discoveryv1.EndpointPort,
 ) *discoveryv1.EndpointSlice {
@@ -54,7 +53,6 @@ func (b *sliceBuilder) ensureSlice(
 		}
 	}
 
-	// Find a free name (NAME-slice1, NAME-slice2 and so on) and reserve it in byKey.
 	k := objectKey{kind: "EndpointSlice", namespace: b.svc.Namespace}
 	for i := 1; k.name == "" || b.set.byKey[k] != nil; i++ {
 		k.name = fmt.Sprint(b.svc.Name, "-slice", i)

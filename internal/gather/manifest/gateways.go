@@ -54,7 +54,7 @@ func (s *Set) readGatewayAPI(o *object) {
 	if i < 0 {
 		i = slices.IndexFunc(gatewayKinds, func(k gatewayKind) bool { return isSimilar(k.kind(), o.kind) })
 	}
-	if i < 0 { // it may be a kind of a newer release
+	if i < 0 { // a newer Gateway API release may define the kind
 		s.readCustomResource(o)
 		return
 	}
@@ -66,7 +66,8 @@ func (s *Set) readGatewayAPI(o *object) {
 			fmt.Sprintf("the current CRDs of the Gateway API do not serve %s as %s; use v1", o.kind, version))
 	}
 
-	// decodeBuiltIn rejects any version other than k.apiVersion, so set that to the object's version if it is a known one.
+	// decodeBuiltIn accepts only k.apiVersion. Let it accept the object's version too, if that is a known version of the
+	// kind.
 	servesVersion := func(served gateway.Kind) bool {
 		return served.Name == k.kind() && slices.Contains(served.Versions, version)
 	}
@@ -82,7 +83,7 @@ func (s *Set) readGatewayAPI(o *object) {
 // records the backend Services.
 func (s *Set) addGatewayAPI(o *object) error {
 	var fields map[string]any
-	text, err := json.Marshal(o.typed) // runtime's converter would produce unsigned integers, unlike JSON decoding
+	text, err := json.Marshal(o.typed) // convert through JSON, because runtime's converter would produce unsigned integers
 	if err == nil {
 		err = json.Unmarshal(text, &fields)
 	}
@@ -140,11 +141,11 @@ func (s *Set) AddInternalProxyServices(planned *model.Snapshot) (added bool) {
 	return added
 }
 
-// reportAttachedPolicy warns about a third-party policy that targets a Gateway or a route, because minato does not
-// apply it and it may require authentication. A known access policy makes its target fail closed, so it is added to
-// Objects.
+// reportAttachedPolicy warns about a third-party policy that targets a Gateway or a route. minato does not apply such a
+// policy, although it may require authentication. If minato recognizes it as an access policy, the policy is also added
+// to s.Objects, so that its target fails closed.
 func (s *Set) reportAttachedPolicy(o *object) {
-	// effect says what happens on a Gateway of minato. It depends on whether minato knows this kind of policy.
+	// effect ends the warning. It says what happens to the policy's target when minato serves the Gateway.
 	effect := "whatever it protects is open"
 	u := new(unstructured.Unstructured)
 	if gateway.IsSupportedKind(o.apiVersion, o.kind) && u.UnmarshalJSON(o.json) == nil {
@@ -220,8 +221,8 @@ func (e *UnrenderedSources) MayExistReason(ref model.ObjectRef) string {
 		return reason
 	}
 
-	// A source that matches the name is the best reason. Otherwise assume that the object is deployed separately, unless
-	// the reference looks like a mistake.
+	// Prefer a specific reason, such as an unrendered release that matches the name. Otherwise assume that the object is
+	// deployed separately, unless the reference looks like a mistake.
 	reason := e.findSourceMatchingName(key).Text
 	if !e.isLikelyWrongReference(ref) {
 		reason = cmp.Or(reason, "it is not in the files")
@@ -244,14 +245,15 @@ func (e *UnrenderedSources) isLikelyWrongReference(ref model.ObjectRef) bool {
 		sameNamespace := key.namespace == ref.Namespace
 		switch {
 		case ref.Kind == model.KindReferenceGrant:
-			// A ReferenceGrant is usually deployed together with the objects in its namespace.
+			// A ReferenceGrant is usually deployed with the other objects of its namespace. If the files have those objects but
+			// no grant, the grant was probably forgotten.
 			if sameNamespace && !o.fromOtherRoot {
 				return true
 			}
 		case key.kind != ref.Kind:
 			continue
 		case sameNamespace:
-			// A root that defines one Gateway in a namespace probably defines all that its routes need there.
+			// If a root defines a Gateway in this namespace, it probably defines all Gateways there that its routes use.
 			definesGateways := ref.Kind == model.KindGateway && !o.fromOtherRoot && e.set.Root != ""
 			if isSimilar(key.name, ref.Name) || (definesGateways && !mayBeCreated) {
 				return true
@@ -277,7 +279,8 @@ func (s *Set) recordSecret(o *object) {
 		s.certificatesBySecret[objectKey{o.kind, o.namespace, o.name}] = nil
 		s.declaredSecrets = append(s.declaredSecrets, o)
 	} else if o.apiGroup() == "cert-manager.io" && o.kind == "Certificate" {
-		s.certificatesBySecret[objectKey{"Secret", o.namespace, document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
+		s.certificatesBySecret[objectKey{"Secret", o.namespace,
+			document.DecodeLenient[certificate](o.json).Spec.SecretName}] = o
 	}
 }
 
@@ -315,7 +318,6 @@ func (s *Set) MissingSecrets() map[model.ListenerRef][]string {
 	return missing
 }
 
-// issuesCertificates reports whether an object's annotations ask cert-manager to issue its certificates.
 func issuesCertificates(m metav1.ObjectMeta) bool {
 	return m.Annotations["cert-manager.io/issuer"]+m.Annotations["cert-manager.io/cluster-issuer"] != ""
 }

@@ -26,7 +26,8 @@ const maxObjects = 100_000
 
 // Set holds a group of manifests that are deployed together, and the cluster simulated from them.
 type Set struct {
-	// Root names the kustomization or the root of Flux or Argo CD; it is empty if there are only plain manifests.
+	// Root names the top-level kustomization, or the Flux or Argo CD entry point. It is empty if there are only plain
+	// manifests.
 	Root string
 	// Placeholders tracks variables such as ${DOMAIN}, which are substituted at deploy time.
 	Placeholders *Placeholders
@@ -45,16 +46,17 @@ type Set struct {
 	// ThirdParty holds the policies and routes of third-party APIs.
 	ThirdParty thirdparty.Input
 
-	defaultNamespace     string
-	objectCount          int // counts objects of all kinds
-	objects              []*object
-	byKey                map[objectKey]*object
-	operatorResources    map[string][]*object // custom resources that may create pods and Services, by namespace
-	podsByNamespace      map[string][]*pod
-	podsByLabel          map[label][]*pod
-	rbac                 rbacIndex
-	allocator            *allocator
-	certificatesBySecret map[objectKey]*object // nil for a declared Secret; otherwise the Certificate that creates it
+	defaultNamespace  string
+	objectCount       int // counts objects of all kinds
+	objects           []*object
+	byKey             map[objectKey]*object
+	operatorResources map[string][]*object // custom resources that may create pods and Services, by namespace
+	podsByNamespace   map[string][]*pod
+	podsByLabel       map[label][]*pod
+	rbac              rbacIndex
+	allocator         *allocator
+	// the Certificate that creates each Secret; nil if the Secret itself is in the files
+	certificatesBySecret map[objectKey]*object
 
 	declaredSecrets      []*object
 	unsupportedResources []*object // all custom resources that minato does not read
@@ -78,7 +80,7 @@ func (k objectKey) String() string {
 type object struct {
 	objectKey
 	apiVersion    string
-	doc           *document.Document // nil if the object is synthetic or borrowed
+	doc           *document.Document // nil if the object is synthetic or comes from another root
 	fieldPrefix   string             // field path within the document, such as "items[2]."
 	json          []byte
 	meta          metav1.ObjectMeta
@@ -87,8 +89,8 @@ type object struct {
 	workload      *workload          // nil if it has no pod template
 	variables     []variableField
 	rejected      bool // the API server would reject it
-	fromOtherRoot bool // it belongs to another root
-	hasProblem    bool // a problem was reported for it
+	fromOtherRoot bool
+	hasProblem    bool
 }
 
 // FormatPosition returns "file:line" for a field such as "spec.ports[1].targetPort", followed by the Helm template in
@@ -128,8 +130,9 @@ func (s *Set) MissingValuesNote(ref model.ObjectRef) string {
 	return s.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}].sourceChart().MissingValuesNote
 }
 
-// IsChartDefault reports whether a Service port is determined by a downloaded chart alone: the user's values do not set
-// the field, no route points to the Service, and the user has written no NetworkPolicy in its namespace.
+// IsChartDefault reports whether a Service port is just a default of a downloaded chart, which the user does not rely
+// on. That is the case if the user's values do not set the field, no route points to the Service, and the user has
+// written no NetworkPolicy in its namespace.
 func (s *Set) IsChartDefault(name model.ServiceName, field string) bool {
 	svc := s.byKey[objectKey{"Service", name.Namespace, name.Name}]
 	if !svc.sourceChart().Downloaded || svc.locateField(field) != svc.locateField("") {
@@ -160,8 +163,8 @@ func (o *object) locateField(field string) Position {
 	return o.doc.Locate(o.fieldPrefix + field)
 }
 
-// Warn adds a warning about an object in the files. It does nothing if the object already has a problem, because that
-// problem is the likely cause.
+// Warn adds a warning about an object in the files. It does nothing if the object already has a problem, because the
+// warning is probably a consequence of that problem.
 func (s *Set) Warn(kind string, name model.ObjectName, reason string) {
 	if o := s.byKey[objectKey{kind, name.Namespace, name.Name}]; o != nil && o.doc != nil && !o.hasProblem {
 		s.reportWarning(o, "", reason)
@@ -193,7 +196,6 @@ func (s *Set) reportProblem(o *object, field, reason string, warning bool) {
 	})
 }
 
-// rejectObject marks an object as rejected by the API server and records the reason.
 func (s *Set) rejectObject(o *object, field, reason string) {
 	s.reportProblem(o, field, reason, false)
 	o.rejected = true

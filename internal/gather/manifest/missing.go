@@ -42,12 +42,14 @@ func (s *Set) readCustomResource(o *object) {
 
 	o.workload = parseWorkload(o)
 	if o.workload != nil {
-		// A custom kind must not replace a built-in object of the same kind and name, as Knative's Service would.
+		// Skip a custom kind that has the name of a built-in one, such as Knative's Service. It would replace the built-in
+		// object of the same name.
 		isSameCoreKind := func(b builtInKind) bool { return b.apiVersion == "v1" && b.kind() == o.kind }
 		if !slices.ContainsFunc(builtInKinds, isSameCoreKind) && o.kind != model.KindGateway {
 			s.addObject(o)
 		}
-		// With a selector, its pods are fully known. Without one, go on and treat it as an operator's resource too.
+		// A resource with a selector is an ordinary workload. Without a selector, its operator may create further pods and
+		// Services.
 		if o.workload.spec.Selector != nil {
 			return
 		}
@@ -60,13 +62,13 @@ func (s *Set) readCustomResource(o *object) {
 	isConfigOnly := slices.ContainsFunc(configKindSuffixes, func(end string) bool {
 		return strings.HasSuffix(o.kind, end)
 	})
-	if !isConfigOnly && o.name != "" { // without a name, it is the configuration file of a tool
+	if !isConfigOnly && o.name != "" { // a document without a name is a tool's configuration file
 		s.operatorResources[o.namespace] = append(s.operatorResources[o.namespace], o)
 	}
 }
 
-// readSupportedCustomResource reads a custom resource that minato itself consumes. An invalid field is only a warning, because
-// the cluster may have a different version of the CRD.
+// readSupportedCustomResource reads a custom resource that minato itself consumes. An invalid field is only a warning,
+// because the cluster may have a different version of the CRD.
 func (s *Set) readSupportedCustomResource(o *object, in source.Input) {
 	u := &unstructured.Unstructured{Object: document.DecodeLenient[map[string]any](o.json)}
 	u.SetAPIVersion(o.apiVersion)
@@ -82,7 +84,7 @@ func (s *Set) readSupportedCustomResource(o *object, in source.Input) {
 	s.addObject(o)
 }
 
-// lookupService returns a valid Service of the files, or nil.
+// lookupService returns a Service from the files, or nil if it is missing or invalid.
 func (s *Set) lookupService(namespace, name string) *corev1.Service {
 	if o := s.byKey[objectKey{"Service", namespace, name}]; o != nil && !o.rejected && o.doc != nil {
 		return o.typed.(*corev1.Service)
@@ -113,7 +115,8 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	if why := cmp.Or(e.set.Placeholders.findPossiblySelectedWorkload(svc), e.findPodsInOtherRoot(svc)); why.Text != "" {
 		return why
 	}
-	if others := e.set.matchingPods(svc.Spec.Selector); len(others) > 0 { // the namespace is likely to be wrong
+	// pods in another namespace match, so the Service's namespace may be wrong
+	if others := e.set.matchingPods(svc.Spec.Selector); len(others) > 0 {
 		return cmp.Or(e.findReleaseMatchingWords(namespace, slices.Collect(maps.Values(svc.Spec.Selector))...),
 			e.explainNamespaceMismatch(namespace, others[0].Namespace))
 	}
@@ -121,7 +124,8 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		return uncheckedFinding("%s has an error, and may make its pods", rejected).Fixf("correct that error")
 	}
 
-	// Compare the selector with each pod. A label that is the only mismatch of a plausible pod is a near miss.
+	// Compare the selector with each pod. nearMisses collects the selector labels that alone keep a likely backend from
+	// matching.
 	var nearMisses []label
 	for _, p := range e.set.declaredPods(namespace) {
 		missing := p.missingLabels(svc.Spec.Selector)
@@ -149,7 +153,8 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 		values = append(values, l.value)
 	}
 
-	// After a near miss, only a release named after the missing label counts. Otherwise any source of pods will do.
+	// If a pod nearly matches, the selector is probably wrong, unless an unrendered release matches the value of the
+	// missing label. If no pod nearly matches, anything that may create pods is an explanation.
 	switch {
 	case len(nearMisses) > 0:
 		return e.findReleaseMatchingWords(namespace, values...)
@@ -163,8 +168,8 @@ func (e *UnrenderedSources) ExplainMissingPods(namespace, name string) model.Fin
 	return e.findPossibleCreator(namespace, "its pods", "pods", "deployments", "statefulsets", "daemonsets")
 }
 
-// likeliestPodOwner returns the custom resource that suggests the most labels of a selector, or nil. If nearMisses is not
-// empty, the resource must suggest at least one of those labels.
+// likeliestPodOwner returns the custom resource whose operator may set the most labels of a selector, or nil. If
+// nearMisses is not empty, the operator must be likely to set at least one of those labels.
 func likeliestPodOwner(resources []*object, selector map[string]string, nearMisses []label) (best *object) {
 	bestScore := 0
 	for _, c := range resources {
@@ -208,8 +213,7 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 		return why
 	}
 
-	// Look for signs of a mistake: a similar name in this namespace, or the same name in another namespace. Siblings are
-	// objects of the same kind in this namespace.
+	// Look for signs of a mistake: a similar name in this namespace, or the same name in another namespace.
 	hasSiblings := false
 	hasSimilarName := false
 	otherNamespace := ""
@@ -233,7 +237,8 @@ func (e *UnrenderedSources) explainMissingObject(missing objectKey, fallback mod
 	case hasSimilarName:
 		return model.Finding{}
 	case otherNamespace != "":
-		return cmp.Or(e.findOperatorCreatingService(missing.namespace, missing.name), e.findSourceForNamespace(missing.namespace),
+		return cmp.Or(e.findOperatorCreatingService(missing.namespace, missing.name),
+			e.findSourceForNamespace(missing.namespace),
 			e.explainNamespaceMismatch(missing.namespace, otherNamespace))
 	}
 
@@ -260,10 +265,11 @@ func (e *UnrenderedSources) objectsWithSameNameOrNamespace(k objectKey) []*objec
 	return slices.Concat(sameNamespace, sameName)
 }
 
-// findOperatorCreatingService looks for a custom resource whose operator may create a Service with the given name. Operators take
-// Service names from a field of the resource, or derive them from its name, kind or product.
+// findOperatorCreatingService looks for a custom resource whose operator may create a Service with the given name.
+// Operators take Service names from a field of the resource, or derive them from its name, kind or product.
 func (e *UnrenderedSources) findOperatorCreatingService(namespace, name string) model.Finding {
-	// A resource whose name is part of the Service's name wins. Otherwise take the first one that is loosely related.
+	// Prefer a resource whose name is part of the Service's name. Otherwise take the first resource whose fields, kind or
+	// API group resemble that name.
 	var owner *object
 	for _, c := range e.set.operatorResources[namespace] {
 		if containsDashedWords(name, c.name) {
@@ -292,7 +298,8 @@ func (e *UnrenderedSources) findOperatorCreatingService(namespace, name string) 
 // explainMissingEndpoints explains why a Service without a selector may get endpoints that are not in the files.
 func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.Finding {
 	var empty model.Finding
-	// If the files list endpoints for the Service, nothing is missing. An empty object may be filled at run time.
+	// If the files list endpoints for the Service, nothing is missing. If they have an empty Endpoints or EndpointSlice, a
+	// controller may fill it at run time.
 	for _, o := range e.set.objects {
 		isEndpoints := o.kind == "Endpoints" && o.name == svc.Name
 		isSlice := o.kind == "EndpointSlice" && o.meta.Labels["kubernetes.io/service-name"] == svc.Name
@@ -322,8 +329,8 @@ func (e *UnrenderedSources) explainMissingEndpoints(svc *corev1.Service) model.F
 	return e.findPossibleCreator(svc.Namespace, "its endpoints", "endpoints", "endpointslices")
 }
 
-// findPossibleCreator looks for an unrendered source, a custom resource or a workload that may create one of the resources
-// in a namespace. description names those resources in the message.
+// findPossibleCreator looks for an unrendered source, a custom resource or a workload that may create one of the
+// resources in a namespace. description names those resources in the message.
 func (e *UnrenderedSources) findPossibleCreator(namespace, description string, resources ...string) model.Finding {
 	if why := e.findSourceForNamespace(namespace); why.Text != "" {
 		return why
@@ -334,8 +341,11 @@ func (e *UnrenderedSources) findPossibleCreator(namespace, description string, r
 	return e.findWorkloadAllowedToCreate(namespace, description, resources...)
 }
 
-// findWorkloadAllowedToCreate looks for a workload in a namespace whose RBAC permissions let it create one of the resources.
-func (e *UnrenderedSources) findWorkloadAllowedToCreate(namespace, description string, resources ...string) model.Finding {
+// findWorkloadAllowedToCreate looks for a workload in a namespace whose RBAC permissions let it create one of the
+// resources.
+func (e *UnrenderedSources) findWorkloadAllowedToCreate(
+	namespace, description string, resources ...string,
+) model.Finding {
 	for _, p := range e.set.declaredPods(namespace) {
 		if e.set.rbac.allowsAny(p, []string{"create"}, resources...) {
 			return uncheckedFinding("%s has the right to make %s", p.owner.objectKey, description)
@@ -389,9 +399,10 @@ func (s *Set) PodTemplatePositions(namespace, name string) (positions []string) 
 	return positions
 }
 
-// runtimeLabelPattern matches "key=value" for labels that applications typically set at run time: roles, boolean flags, and keys
-// with a domain prefix.
-var runtimeLabelPattern = regexp.MustCompile(`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
+// runtimeLabelPattern matches "key=value" for labels that applications typically set on their own pods, such as
+// role=primary, active=true, or any key with a domain prefix.
+var runtimeLabelPattern = regexp.MustCompile(
+	`(?i)role|lead|master|primary|replica|active|standby|ready|state|=(true|false)$|/`)
 
 // podMayLabelItself reports whether a pod may add the missing labels to itself at run time, as a database leader does.
 func (e *UnrenderedSources) podMayLabelItself(p *pod, missing []label) bool {
@@ -404,7 +415,6 @@ func (e *UnrenderedSources) podMayLabelItself(p *pod, missing []label) bool {
 	return e.set.rbac.allowsAny(p, []string{"patch", "update"}, "pods")
 }
 
-// missingLabels returns the labels of a selector that the pod lacks.
 func (p *pod) missingLabels(selector map[string]string) (missing []label) {
 	for _, k := range sortedKeys(selector) {
 		if v, ok := p.Labels[k]; !ok || v != selector[k] {
@@ -414,7 +424,6 @@ func (p *pod) missingLabels(selector map[string]string) (missing []label) {
 	return missing
 }
 
-// hasMisspelledLabel reports whether the pod has a label that differs from l only by a typo in the key or the value.
 func (p *pod) hasMisspelledLabel(l label) bool {
 	for k, v := range p.Labels {
 		if (k == l.key && isSimilar(v, l.value)) || (v == l.value && isSimilar(k, l.key)) {
@@ -451,7 +460,6 @@ func isSimilar(a, b string) bool {
 	a, b = strings.ToLower(a), strings.ToLower(b)
 	longest := max(len(a), len(b))
 
-	// Strip the common prefix and suffix.
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}

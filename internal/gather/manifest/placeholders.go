@@ -17,16 +17,15 @@ import (
 	"minato/internal/text/redact"
 )
 
-// Placeholders tracks variables such as ${DOMAIN}, which are substituted before the objects are applied. Each variable
-// is replaced by a stand-in value that the API server accepts. Two fields with the same variable therefore stay equal,
-// and the rest of the object can still be checked.
+// Placeholders tracks variables such as ${DOMAIN}, whose values are filled in only at deploy time. It replaces each
+// variable with a valid stand-in such as "unknown-domain", so that the rest of the object can be checked. Fields that
+// use the same variable get the same stand-in.
 type Placeholders struct {
 	set                *Set
 	variablesByStandIn map[string]string
 	routingVariables   []string // variables in objects that affect connections
 }
 
-// variableField records a field whose value contains a variable.
 type variableField struct {
 	field    string // path in the format of document.DottedPath
 	variable string // the first variable in the value
@@ -42,22 +41,25 @@ var (
 	upperCaseVariablePattern = regexp.MustCompile(`\$\{[A-Z][^{}]*\}|\$\([A-Z][\w.]*\)|<path:[^<>]+>|^ENC\[AES.*\]$`)
 	// variableDefaultPattern matches a variable with a default, as in ${TOKEN:=abc}.
 	variableDefaultPattern = regexp.MustCompile(`(?s)^\$\{(\w+)(:[-=]?|=)(.*)\}$`)
-	// sedPlaceholderPattern matches an upper-case placeholder meant for sed, in fields that must be lower case.
+	// sedPlaceholderPattern matches a word such as MY_DOMAIN. In a field that must be lower case, such a word is probably
+	// meant to be replaced with sed.
 	sedPlaceholderPattern = regexp.MustCompile(`[A-Z_][A-Z0-9_]{3,}`)
 	nonAlphanumeric       = regexp.MustCompile(`[^a-z0-9]+`)
 
 	// variableHintPattern is a quick test for JSON that may match any of the patterns above.
 	variableHintPattern = regexp.MustCompile(`[$<]|\\u003c|[A-Z_]{3}`)
 
-	// The following patterns classify fields by their dotted path. connectionKind matches object kinds.
+	// The patterns named ...Field match a field's dotted path, such as "spec.ports.0.port".
 	unsubstitutedField          = regexp.MustCompile(`\.(args|command|env)\.|^(stringData|binaryData|status)\.`)
 	configDataOrAnnotationField = regexp.MustCompile(`^data\.|\.annotations\.`)
-	lowerCaseField              = regexp.MustCompile(`^metadata\.name(space)?$|\.(host|hostname|service\.name)$|\.host(name)?s\.\d+$`)
-	pathField                   = regexp.MustCompile(`\.path(\.value)?$`)
-	portField                   = regexp.MustCompile(`\.(port|targetPort|containerPort|number)$`)
-	addressField                = regexp.MustCompile(`\.ip$|^endpoints\.\d+\.addresses\.|^spec\.addresses\.\d+\.value$`)
-	nameField                   = regexp.MustCompile(`\.(labels|matchLabels|selector)\.|(\.name|Name|\.namespace|\.host|\.hostname|` +
-		`\.image|\.subdomain|\.key|\.value|\.controller)$|\.(hosts|hostnames|values)\.\d+$`)
+	lowerCaseField              = regexp.MustCompile(
+		`^metadata\.name(space)?$|\.(host|hostname|service\.name)$|\.host(name)?s\.\d+$`)
+	pathField    = regexp.MustCompile(`\.path(\.value)?$`)
+	portField    = regexp.MustCompile(`\.(port|targetPort|containerPort|number)$`)
+	addressField = regexp.MustCompile(`\.ip$|^endpoints\.\d+\.addresses\.|^spec\.addresses\.\d+\.value$`)
+	nameField    = regexp.MustCompile(
+		`\.(labels|matchLabels|selector)\.|(\.name|Name|\.namespace|\.host|\.hostname|` +
+			`\.image|\.subdomain|\.key|\.value|\.controller)$|\.(hosts|hostnames|values)\.\d+$`)
 	headerValueField = regexp.MustCompile(`\.(headers|queryParams|set|add)\.\d+\.value$`)
 	connectionKind   = regexp.MustCompile(`^(Service|Ingress|Gateway|NetworkPolicy|IPAddressPool|Endpoint.*|.*Route)$`)
 )
@@ -82,7 +84,8 @@ func (u *Placeholders) replaceVariables(pattern *regexp.Regexp, text string) str
 			name, written = "encrypted", "ENC[…]"
 		}
 
-		// Use only the last 32 characters of the name. If two variables get the same stand-in, the first one is kept.
+		// The stand-in uses only the last 32 characters of the name. If two variables get the same stand-in, Restore returns
+		// the first variable.
 		standIn := "unknown-" + cmp.Or(strings.Trim(name[max(0, len(name)-32):], "-"), "value")
 		u.variablesByStandIn[standIn] = cmp.Or(u.variablesByStandIn[standIn], written)
 		return standIn
@@ -100,7 +103,8 @@ func (u *Placeholders) Restore(text string) string {
 	return text
 }
 
-// sortedStandIns returns the stand-ins in reverse order, so that each comes before any that is a prefix of it.
+// sortedStandIns returns the stand-ins in reverse alphabetical order, so that "unknown-db-host" is replaced before its
+// prefix "unknown-db".
 func (u *Placeholders) sortedStandIns() []string {
 	standIns := slices.Sorted(maps.Keys(u.variablesByStandIn))
 	slices.Reverse(standIns)
@@ -123,7 +127,6 @@ func (u *Placeholders) Legend() (entries []string) {
 	return []string{plural.List(entries, 5)}
 }
 
-// substituteObject replaces the variables in o.json with stand-ins and records them in o.variables.
 func (u *Placeholders) substituteObject(o *object) {
 	if o.kind == "Secret" || o.kind == "CustomResourceDefinition" || !variableHintPattern.Match(o.json) {
 		return
@@ -151,7 +154,6 @@ func (u *Placeholders) substituteValue(o *object, field string, value any) any {
 				delete(v, name)
 			}
 
-			// The key may contain a variable too.
 			if kept, ok := v[name]; ok && upperCaseVariablePattern.MatchString(name) {
 				standIn := u.Substitute(name)
 				delete(v, name)
@@ -204,21 +206,22 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 		standIn = "/" + strings.TrimPrefix(standIn, "/")
 	case addressField.MatchString(field):
 		standIn = "203.0.113." + strconv.Itoa(int(1+crc32.ChecksumIEEE([]byte(standIn))%254))
-	case strings.HasSuffix(field, ".match"), nameField.MatchString(field): // the plain stand-in fits
+	case strings.HasSuffix(field, ".match"), nameField.MatchString(field): // keep "unknown-NAME"
 	case portField.MatchString(field):
 		standIn = strconv.Itoa(int(40000 + crc32.ChecksumIEEE([]byte(standIn))%20000))
-	case o.kind == "Service" && field == "spec.type": // here and below, use the most permissive value
+	// for the Service type, a CIDR or a pathType, use the most permissive value
+	case o.kind == "Service" && field == "spec.type":
 		standIn = "LoadBalancer"
 	default:
 		standIn = map[string]string{".cidr": "0.0.0.0/0", ".pathType": "ImplementationSpecific"}[path.Ext(field)]
 	}
 
-	// Redact before recording: a credential may look like a variable, or be a variable's default value.
+	// Redact the text before recording the variable, because a password that contains "$" can look like a variable.
 	written = pattern.FindString(o.redactField(field, text))
 	if written == "" {
 		o.variables = append(o.variables, variableField{field, "a variable in a header, a query or a login", standIn})
 	} else {
-		// Replacing and restoring the variable masks a default value that may be a credential.
+		// The default in ${TOKEN:=abc} may be a credential. replaceVariables masks it, and Restore returns the masked form.
 		written = u.Restore(u.replaceVariables(pattern, written))
 		o.variables = append(o.variables, variableField{field, written, standIn})
 		if connectionKind.MatchString(o.kind) {
@@ -235,7 +238,6 @@ func (u *Placeholders) substituteString(o *object, field, text string) any {
 	return standIn
 }
 
-// redactField returns the text of a field without the parts that may be credentials.
 func (o *object) redactField(field, text string) string {
 	if strings.HasSuffix(field, ".match") {
 		return thirdparty.RedactRule(text)

@@ -18,7 +18,7 @@ func dependsOnReason(variable string) string {
 	return "it depends on " + variable + ": its value is not in the files"
 }
 
-// ExplainName returns a Finding if name contains the stand-in of a variable, so that results about it are uncertain.
+// ExplainName returns a Finding if name contains a variable's stand-in, which means that the real name is unknown.
 // Otherwise it returns the zero Finding.
 func (u *Placeholders) ExplainName(name string) model.Finding {
 	if written := u.Restore(name); written != name {
@@ -40,7 +40,7 @@ func (u *Placeholders) UncertaintyReason(
 
 	var variable *variableField
 	switch {
-	case code == model.BackendMissing || field == "spec.selector": // left to UnrenderedSources
+	case code == model.BackendMissing || field == "spec.selector": // UnrenderedSources explains missing Services and pods
 	case code == model.RouteDetached:
 		variable = u.variableAffectingAttachment(o, field)
 	case code == model.BackendPortMissing:
@@ -64,8 +64,8 @@ func (u *Placeholders) lookupObject(ref model.ObjectRef) *object {
 	return u.set.byKey[objectKey{ref.Kind, ref.Namespace, ref.Name}]
 }
 
-// variableAffectingPort returns a variable that affects a Service port, either in the port itself or in the container ports of
-// the selected pods. It returns nil if there is none.
+// variableAffectingPort returns a variable that affects a Service port, either in the port itself or in the container
+// ports of the selected pods. It returns nil if there is none.
 func (u *Placeholders) variableAffectingPort(service *object, port string) *variableField {
 	if value := service.variableAt(port + ".targetPort"); value != nil {
 		return value
@@ -80,14 +80,15 @@ func (u *Placeholders) variableAffectingPort(service *object, port string) *vari
 	return service.variableAt(port)
 }
 
-// variableAffectingAttachment returns a variable that may decide whether a route attaches to its Gateway, or nil. Variables that
-// occur in the hostnames of both are ignored, because their stand-ins match just as the real values would.
+// variableAffectingAttachment returns a variable whose value may decide whether a route attaches to its Gateway, or
+// nil. field is the route's parentRef. A variable that both objects use in their hostnames does not count, because it
+// has the same value in both.
 func (u *Placeholders) variableAffectingAttachment(route *object, field string) *variableField {
 	if value := route.variableAt(field); value != nil {
 		return value
 	}
 
-	// Find the Gateway of the parentRef that field names, and check whether it has the requested listener.
+	// Find the Gateway that the parentRef points to, and check whether it has the requested listener.
 	spec := document.DecodeLenient[commonRoute](route.json).Spec
 	var gatewayVariables []variableField
 	listenerExists := false // hostnames are irrelevant if the listener does not exist
@@ -103,7 +104,8 @@ func (u *Placeholders) variableAffectingAttachment(route *object, field string) 
 		})
 	}
 
-	// A variable in a listener may decide. One in a listener's hostname counts only if the route's hostnames are fixed.
+	// A variable in a listener may affect attachment. If it is in the listener's hostname, it counts only if the route's
+	// hostnames have no variables.
 	isHostname := func(v variableField) bool { return strings.Contains(v.field, ".hostname") }
 	hasFixedHostnames := listenerExists && len(spec.Hostnames) > 0 && route.variableAt("spec.hostnames") == nil
 	for i, value := range gatewayVariables {
@@ -113,7 +115,7 @@ func (u *Placeholders) variableAffectingAttachment(route *object, field string) 
 		}
 	}
 
-	// A variable in the route's hostnames may decide too, unless the Gateway uses the same variable.
+	// A variable in the route's hostnames may also affect attachment, unless the Gateway uses the same variable.
 	for i, routeVar := range route.variables {
 		isSameVariable := func(v variableField) bool { return v.variable == routeVar.variable }
 		if listenerExists && isHostname(routeVar) && !slices.ContainsFunc(gatewayVariables, isSameVariable) {
@@ -160,7 +162,8 @@ func (u *Placeholders) findPossiblySelectedWorkload(svc *corev1.Service) model.F
 	return model.Finding{}
 }
 
-// findObjectPossiblyNamed looks for an object in the files that may be named k once the variables have their real values.
+// findObjectPossiblyNamed looks for an object in the files that may be named k once the variables have their real
+// values.
 func (u *Placeholders) findObjectPossiblyNamed(k objectKey) model.Finding {
 	if len(u.variablesByStandIn) == 0 {
 		return model.Finding{}

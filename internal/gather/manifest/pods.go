@@ -58,7 +58,6 @@ type pod struct {
 	hasService bool // a Service selects it
 }
 
-// label is a key-value pair from a pod's labels or from a selector.
 type label struct{ key, value string }
 
 func sortedKeys(m map[string]string) []string { return slices.Sorted(maps.Keys(m)) }
@@ -176,7 +175,6 @@ func (s *Set) newPods(o *object) (pods []*corev1.Pod) {
 	return pods
 }
 
-// freePodName returns an unused pod name for a workload: NAME-pod, NAME-pod2 and so on.
 func (s *Set) freePodName(o *object) string {
 	name := o.name + "-pod"
 	for i := 2; s.byKey[objectKey{"Pod", o.namespace, name}] != nil; i++ {
@@ -185,8 +183,8 @@ func (s *Set) freePodName(o *object) string {
 	return name
 }
 
-// addRunningPods adds the pods of a workload to the cluster, running and ready. It skips a workload that is controlled by
-// another workload in the files, because the output of `kubectl get` includes the ReplicaSets of old revisions.
+// addRunningPods adds a workload's pods to the cluster, running and ready. It skips a workload that another workload in
+// the files controls, because `kubectl get` output includes the ReplicaSets of old revisions.
 func (s *Set) addRunningPods(o *object, a *allocator) {
 	owner := metav1.GetControllerOfNoCopy(&o.meta)
 	if owner != nil && o.kind != "Pod" {
@@ -210,7 +208,12 @@ func (s *Set) addRunningPods(o *object, a *allocator) {
 
 		// Register the pod so that the positions of its fields resolve to the workload's pod template.
 		key := objectKey{"Pod", p.Namespace, p.Name}
-		s.byKey[key] = &object{objectKey: key, doc: o.doc, fieldPrefix: o.fieldPrefix + o.workload.templatePath, meta: p.ObjectMeta}
+		s.byKey[key] = &object{
+			objectKey:   key,
+			doc:         o.doc,
+			fieldPrefix: o.fieldPrefix + o.workload.templatePath,
+			meta:        p.ObjectMeta,
+		}
 		s.Objects = append(s.Objects, p)
 
 		started := &pod{Pod: p, owner: o}

@@ -10,8 +10,8 @@ import (
 	"minato/internal/gather/podconfig"
 )
 
-// UnknownPortReason explains why the files cannot show whether a Service's pods listen on the targetPort of the port at
-// index. Kubernetes does not require containers to declare their ports.
+// UnknownPortReason explains why a Service's pods may listen on a targetPort that they do not declare. Kubernetes does
+// not require containers to declare their ports. index is the position of the port in the Service's spec.ports.
 //
 // It returns "" if all pods declare the port, or if a pod declares only other ports and nothing suggests that it
 // listens on this one.
@@ -47,7 +47,6 @@ func hasPortNumber(ports []corev1.ContainerPort, number int32) bool {
 	return slices.ContainsFunc(ports, func(port corev1.ContainerPort) bool { return port.ContainerPort == number })
 }
 
-// declaresAnyPort reports whether the pod declares the targetPort of at least one of the Service ports.
 func (p *pod) declaresAnyPort(ports []corev1.ServicePort) bool {
 	return slices.ContainsFunc(ports, func(port corev1.ServicePort) bool {
 		return p.declaresAllPorts([]corev1.ServicePort{port})

@@ -116,7 +116,6 @@ func newSet(namespace string) *Set {
 	return s
 }
 
-// readRoot reads all documents of a root into s and simulates the cluster.
 func (s *Set) readRoot(root *repository.Root) error {
 	s.addProblems(root.Problems...)
 	s.Unrendered.hasRenderedDocuments = slices.ContainsFunc(root.Documents, func(d *document.Document) bool {
@@ -141,10 +140,11 @@ func (s *Set) readRoot(root *repository.Root) error {
 	return nil
 }
 
-// addObjectsOfOtherRoots adds objects that belong to other roots. Like synthetic objects, they have no position and get no
-// findings.
+// addObjectsOfOtherRoots adds objects that belong to other roots. Like synthetic objects, they have no position and get
+// no findings.
 func (s *Set) addObjectsOfOtherRoots(documents []*document.Document) {
-	// Parse them in a scratch Set, whose problems are discarded. Share the stand-ins, so that s can restore the variables.
+	// Parse the documents in a temporary Set, to discard their problems. The two Sets share their variable stand-ins, so
+	// that s can show the original variables in messages.
 	others := newSet(s.defaultNamespace)
 	others.Placeholders.variablesByStandIn = s.Placeholders.variablesByStandIn
 	for _, d := range documents {
@@ -152,7 +152,8 @@ func (s *Set) addObjectsOfOtherRoots(documents []*document.Document) {
 	}
 
 	for _, o := range others.objects {
-		if svc, ok := o.typed.(*corev1.Service); ok { // keep only the ports, so that it claims no ClusterIP
+		// keep only the ports, so that the Service's ClusterIP cannot conflict with one in s
+		if svc, ok := o.typed.(*corev1.Service); ok {
 			o.rejected = o.rejected || svc.Spec.Type == corev1.ServiceTypeExternalName
 			svc.Spec = corev1.ServiceSpec{Ports: svc.Spec.Ports}
 			setDefaults(svc)

@@ -88,7 +88,8 @@ func (e *UnrenderedSources) ExplainMissingRoute(host string) model.Finding {
 	return e.findMatchingSources(func(src repository.UnrenderedSource) bool {
 		inValues := bytes.Contains(src.Values, []byte(`"`+firstLabel+".")) ||
 			bytes.Contains(src.Values, []byte("`"+firstLabel+"."))
-		inReleaseName := src.Release != "" && (containsDashedWords(src.Release, firstLabel) || containsDashedWords(firstLabel, src.Release))
+		inReleaseName := src.Release != "" &&
+			(containsDashedWords(src.Release, firstLabel) || containsDashedWords(firstLabel, src.Release))
 		return inValues || inReleaseName
 	})
 }

@@ -28,7 +28,8 @@ func containsDashedWords(name, part string) bool { return strings.Contains("-"+n
 func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 	k := objectKey{missing.Kind, missing.Namespace, missing.Name}
 	firstWord, _, _ := strings.Cut(k.name, "-")
-	mentionsFirstWord := func(m repository.UnrenderedSource) bool { // such as the URL of a remote base
+	// for example, the URL of a remote base contains the word
+	mentionsFirstWord := func(m repository.UnrenderedSource) bool {
 		return m.Release == "" && strings.Contains(strings.ReplaceAll(strings.ToLower(m.Name), "-", ""), firstWord)
 	}
 	if e.set.byKey[k] != nil || e.findSourceMatchingName(k).Text != "" ||
@@ -47,7 +48,7 @@ func (e *UnrenderedSources) SuggestName(missing model.ObjectRef) string {
 			continue
 		}
 
-		// o is a candidate. Suggest it only if no operator's resource is likely to create the missing name.
+		// Do not suggest o if an operator is likely to create an object with the missing name.
 		mayCreateMissing := func(resource *object) bool {
 			if differsByAffix && databaseGroupPattern.MatchString(resource.apiGroup()) {
 				return false
@@ -65,8 +66,9 @@ func trimServiceAffix(name string) string {
 	return serviceAffixPattern.ReplaceAllString(name, "")
 }
 
-// isUnusedServiceWithSimilarName reports whether o is a Service that no route uses, in the namespace of the missing Service and
-// with a name that overlaps the missing name.
+// isUnusedServiceWithSimilarName reports whether o may be the Service that was meant instead of the missing one. It
+// must be in the same namespace, be the backend of no route, and have a name that contains the missing name or is
+// contained in it.
 func (e *UnrenderedSources) isUnusedServiceWithSimilarName(o *object, missing objectKey) bool {
 	if missing.kind != "Service" || o.namespace != missing.namespace {
 		return false
@@ -84,9 +86,9 @@ func (e *UnrenderedSources) isUnusedServiceWithSimilarName(o *object, missing ob
 	return strings.HasPrefix(o.name, missing.name)
 }
 
-// SuggestClasses returns the IngressClasses in the files if class looks like a mistake: exactly one Ingress uses it,
-// and nothing in the files may install a controller for it. Clusters often come with their own classes, so at least two
-// Ingresses must also use the classes in the files.
+// SuggestClasses returns the IngressClasses defined in the files if class is probably a mistake, and nil otherwise. All
+// of the following must hold: exactly one Ingress uses class, at least two Ingresses use the defined classes, and no
+// unrendered source may install a controller for class.
 func (e *UnrenderedSources) SuggestClasses(class string) (known []string) {
 	ingressesByClass := map[string]map[objectKey]bool{}
 	mayInstallController := func(src repository.UnrenderedSource) bool {

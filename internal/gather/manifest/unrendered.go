@@ -28,8 +28,8 @@ type UnrenderedSources struct {
 	root                 *repository.Root
 	allSets              []*Set   // the Sets of all roots
 	unknownKinds         []string // the UnknownKinds of all roots
-	hasRenderedDocuments bool     // the root has kustomizations or charts, so plain files may not be applied as is
-	namespacelessSource  string   // describes the source that sets no namespace; empty if there is none, or -n sets one
+	hasRenderedDocuments bool     // true if the root has kustomize or Helm output, and not only plain files
+	namespacelessSource  string   // for messages: the kustomization or file that sets no namespace, if -n sets none either
 }
 
 // uncheckedFinding returns a Finding for a question that only the live cluster can answer.
@@ -37,25 +37,26 @@ func uncheckedFinding(format string, args ...any) model.Finding {
 	return model.UncheckedObject.Findingf(format, args...).Fixf("ask the cluster with --context")
 }
 
-// findSourceMatchingName looks for a source that the missing object's name points to: an unrendered release, an object whose
-// name contains a variable, or another root.
+// findSourceMatchingName explains why the missing object k may still exist, judging by its name. An unrendered Helm
+// release may create k, an object with a variable in its name may be k, or another root may deploy k.
 func (e *UnrenderedSources) findSourceMatchingName(k objectKey) model.Finding {
 	return cmp.Or(e.findReleaseMatchingWords(k.namespace, k.name), e.set.Placeholders.findObjectPossiblyNamed(k),
 		e.findMatchingOtherRoot(func(other *Set) bool {
-			return other.Has(k.kind, k.namespace, k.name) || other.Unrendered.findReleaseMatchingWords(k.namespace, k.name).Text != ""
+			return other.Has(k.kind, k.namespace, k.name) ||
+				other.Unrendered.findReleaseMatchingWords(k.namespace, k.name).Text != ""
 		}))
 }
 
-// findPodsInOtherRoot looks for another root that deploys, or may deploy, the pods selected by svc.
 func (e *UnrenderedSources) findPodsInOtherRoot(svc *corev1.Service) model.Finding {
 	values := slices.Collect(maps.Values(svc.Spec.Selector))
 	return e.findMatchingOtherRoot(func(other *Set) bool {
-		return len(other.selectedPods(svc)) > 0 || other.Unrendered.findReleaseMatchingWords(svc.Namespace, values...).Text != ""
+		return len(other.selectedPods(svc)) > 0 ||
+			other.Unrendered.findReleaseMatchingWords(svc.Namespace, values...).Text != ""
 	})
 }
 
-// explainNamespaceMismatch explains why objects in namespaces a and b may end up in the same namespace: a base often
-// sets no namespace, and leaves the choice to whoever applies it.
+// explainNamespaceMismatch explains why namespaces a and b may be the same in the real cluster. If a kustomize base
+// sets no namespace, its objects are read as "default", but may be applied to any namespace.
 func (e *UnrenderedSources) explainNamespaceMismatch(a, b string) model.Finding {
 	if e.namespacelessSource != "" && (a == corev1.NamespaceDefault || b == corev1.NamespaceDefault) {
 		return uncheckedFinding("%s sets no namespace, and -n names none",
@@ -64,7 +65,8 @@ func (e *UnrenderedSources) explainNamespaceMismatch(a, b string) model.Finding 
 	return model.Finding{}
 }
 
-// isWrongNamespace reports whether a reference that has o's name but another namespace is probably meant for o.
+// isWrongNamespace reports whether a reference to o's name in the namespace referenced is probably a mistake, and was
+// meant to point to o.
 func (e *UnrenderedSources) isWrongNamespace(o *object, referenced string) bool {
 	if o.fromOtherRoot && referenced == e.set.defaultNamespace {
 		return false
@@ -72,7 +74,8 @@ func (e *UnrenderedSources) isWrongNamespace(o *object, referenced string) bool 
 	return e.explainNamespaceMismatch(o.namespace, referenced).Text == ""
 }
 
-// findMatchingOtherRoot names the first other root that matches and that can be deployed together with this one.
+// findMatchingOtherRoot returns a Finding that names the first other root for which matches is true. It skips roots
+// that conflict with this one.
 func (e *UnrenderedSources) findMatchingOtherRoot(matches func(*Set) bool) model.Finding {
 	for _, other := range e.allSets {
 		if other != e.set && matches(other) && !other.Unrendered.root.ConflictsWith(e.root) {
@@ -82,8 +85,8 @@ func (e *UnrenderedSources) findMatchingOtherRoot(matches func(*Set) bool) model
 	return model.Finding{}
 }
 
-// findReleaseMatchingWords looks for an unrendered source whose release name is part of one of the words, or whose values
-// contain one of them. Charts usually embed the whole release name in the names of their objects.
+// findReleaseMatchingWords looks for an unrendered Helm release that may create an object named after one of the words.
+// Either the word contains the release name, as "db-primary" contains "db", or the release's values contain the word.
 func (e *UnrenderedSources) findReleaseMatchingWords(namespace string, words ...string) model.Finding {
 	return e.findMatchingSourcesIn(namespace, func(src repository.UnrenderedSource) bool {
 		return slices.ContainsFunc(words, func(word string) bool {
@@ -102,16 +105,17 @@ func chartValuesContain(values []byte, word string) bool {
 	return bytes.Contains(values, value) && bytes.Contains(parentRefsPattern.ReplaceAll(values, nil), value)
 }
 
-// findReleaseWithSimilarName looks for an unrendered source whose release name is close to name. Showing that source helps
-// the user spot a typo.
+// findReleaseWithSimilarName looks for an unrendered source whose release name is close to name. Showing that source
+// helps the user spot a typo.
 func (e *UnrenderedSources) findReleaseWithSimilarName(namespace, name string) model.Finding {
 	return e.findMatchingSourcesIn(namespace, func(src repository.UnrenderedSource) bool {
 		return isSimilar(src.Release, name)
 	})
 }
 
-// findSourceForNamespace looks for any unrendered source that deploys to a namespace. A source without a namespace counts
-// only if the namespace is the default one, has no pods in the files, or appears in the source's name.
+// findSourceForNamespace looks for an unrendered source that may deploy to namespace. A source whose own namespace is
+// unknown counts in three cases: namespace is the default namespace, the files have no pods in it, or the source's name
+// contains it.
 func (e *UnrenderedSources) findSourceForNamespace(namespace string) model.Finding {
 	normalize := func(name string) string { return nonAlphanumeric.ReplaceAllString(strings.ToLower(name), "") }
 	acceptsAnySource := namespace == e.set.defaultNamespace || len(e.set.declaredPods(namespace)) == 0
@@ -120,7 +124,6 @@ func (e *UnrenderedSources) findSourceForNamespace(namespace string) model.Findi
 	})
 }
 
-// findMatchingSourcesIn is like findMatchingSources, but only considers sources that may deploy to the given namespace.
 func (e *UnrenderedSources) findMatchingSourcesIn(
 	namespace string, matches func(repository.UnrenderedSource) bool,
 ) model.Finding {
@@ -157,7 +160,6 @@ func (e *UnrenderedSources) findMatchingSources(matches func(repository.Unrender
 	return finding
 }
 
-// policyValuePattern matches chart values that mention NetworkPolicies.
 var policyValuePattern = regexp.MustCompile(`(?i)networkpolic`)
 
 // ExplainMissingPolicies explains why a namespace may have more network policies than the files show.
@@ -181,8 +183,8 @@ func (e *UnrenderedSources) ExplainMissingClients(namespace string) model.Findin
 		e.findMatchingOtherRoot(func(other *Set) bool { return len(other.declaredPods(namespace)) > 0 }))
 }
 
-// ExplainMissingKinds explains why more objects of the given kinds may exist. cause is the Cause of the finding that
-// those objects could invalidate.
+// ExplainMissingKinds explains why the real cluster may have more objects of the given kinds than the files. Such
+// objects could make a finding wrong; cause is that finding's Cause.
 func (e *UnrenderedSources) ExplainMissingKinds(kinds model.UnreadKinds, cause model.ObjectRef) model.Finding {
 	switch {
 	case kinds&model.UnreadServices != 0 && cause.Kind == "Service" && cause.Name != "":

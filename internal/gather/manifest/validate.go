@@ -92,14 +92,12 @@ func (f *fieldErrors) require(path *field.Path, present bool, detail string) boo
 	return present
 }
 
-// forbid records a "forbidden" error if present is true.
 func (f *fieldErrors) forbid(path *field.Path, present bool, detail string) {
 	if present {
 		*f = append(*f, field.Forbidden(path, detail))
 	}
 }
 
-// checkUnique records a "duplicate" error if value is already in seen, and then adds it.
 func (f *fieldErrors) checkUnique(path *field.Path, value string, seen map[string]bool) {
 	if seen[value] {
 		*f = append(*f, field.Duplicate(path, value))
@@ -212,7 +210,6 @@ func (f *fieldErrors) checkService(path *field.Path, spec *corev1.ServiceSpec) {
 	}
 }
 
-// checkLoadBalancer checks the fields that only a Service of type LoadBalancer may have.
 func (f *fieldErrors) checkLoadBalancer(path *field.Path, spec *corev1.ServiceSpec) {
 	const detail = "only a Service of type LoadBalancer may have it"
 	notLoadBalancer := spec.Type != corev1.ServiceTypeLoadBalancer
@@ -314,8 +311,8 @@ func (f *fieldErrors) checkContainerPorts(container *field.Path, ports []corev1.
 	}
 }
 
-// invalidIngressPathPattern matches sequences that are not allowed in Ingress paths of type Prefix or Exact.
-var invalidIngressPathPattern = regexp.MustCompile(`//|%2[fF]|/\.\.?(/|$)`)
+// invalidPathPattern matches sequences that are not allowed in Ingress paths of type Prefix or Exact.
+var invalidPathPattern = regexp.MustCompile(`//|%2[fF]|/\.\.?(/|$)`)
 
 func (f *fieldErrors) checkIngress(path *field.Path, spec *networkingv1.IngressSpec) {
 	f.require(path.Child("rules"), len(spec.Rules) > 0 || spec.DefaultBackend != nil, "there is no defaultBackend either")
@@ -341,7 +338,8 @@ func (f *fieldErrors) checkIngress(path *field.Path, spec *networkingv1.IngressS
 				if !strings.HasPrefix(p.Path, "/") && (p.Path != "" || *p.PathType != "ImplementationSpecific") {
 					*f = append(*f, field.Invalid(path.Child("path"), p.Path, "must start with /"))
 				}
-				f.forbid(path.Child("path"), *p.PathType != "ImplementationSpecific" && invalidIngressPathPattern.MatchString(p.Path),
+				f.forbid(path.Child("path"),
+					*p.PathType != "ImplementationSpecific" && invalidPathPattern.MatchString(p.Path),
 					`it may not have "//", "%2F", or the segments "." and ".."`)
 			}
 			f.checkIngressBackend(path.Child("backend"), &p.Backend)

@@ -38,7 +38,6 @@ func (f *fieldErrors) checkGatewayAPI(spec *field.Path, o *object) {
 	}
 }
 
-// validateHostname checks that s is a DNS name, optionally with a leading wildcard label.
 func validateHostname(s string) []string {
 	return validation.IsDNS1123Subdomain(strings.TrimPrefix(s, "*."))
 }

@@ -54,7 +54,6 @@ func (c *responseCache) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &cached.head, nil
 }
 
-// fetch sends a request, reads the whole response, and stores it if it can be cached.
 func (c *responseCache) fetch(r *http.Request) (cachedResponse, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()

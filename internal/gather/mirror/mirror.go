@@ -74,12 +74,12 @@ func NewFromClients(ctx context.Context, direct, rest kubernetes.Interface) *Mir
 	return &Mirror{ctx: ctx, watchClient: direct, cachedClient: rest, stores: map[resourceScope]*store{}}
 }
 
-// Client returns a client whose kube.ClientReader answers from memory. Use a new one for each read of the cluster.
+// Client returns a Kubernetes client for which kube.ClientReader reads from the Mirror's memory. Call Client again for
+// each new read of the cluster.
 func (m *Mirror) Client() kubernetes.Interface {
 	return kube.WithReader(m.cachedClient, reader{m, kube.NewReader(m.cachedClient)})
 }
 
-// reader is the source.Reader of a Mirror.
 type reader struct {
 	mirror *Mirror
 	api    *kube.Reader
@@ -188,7 +188,7 @@ func (m *Mirror) runStore(c *store) {
 	case apierrors.IsForbidden(c.firstListErr):
 		// Keep the failed store for MaxAge, so that callers get the error without asking the API again.
 		close(c.firstListDone)
-		_ = wake.Sleep(m.ctx, MaxAge) // the store is removed either way
+		_ = wake.Sleep(m.ctx, MaxAge) // remove the store afterwards, even if ctx was canceled
 	default:
 		// Wake the waiting callers only after the store is removed, so that their next call starts a new one.
 		defer close(c.firstListDone)

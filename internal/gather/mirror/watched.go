@@ -25,20 +25,20 @@ const (
 	listRetryDelay = 3 * time.Second
 )
 
-// store is the in-memory copy of the objects in one scope. It does not use client-go's Reflector, which hides its
-// errors, and lists every few seconds if the account may not watch.
+// store is the in-memory copy of one resource, in a namespace or cluster-wide. It does not use client-go's Reflector,
+// because a Reflector hides its errors, and relists every few seconds if the account may not watch.
 type store struct {
 	scope           resourceScope
 	api             kube.ResourceClient
 	generation      *atomic.Uint64
-	firstListDone   chan struct{} // closed after the first list, when firstListErr is set
+	firstListDone   chan struct{} // closed once firstListErr is set
 	firstListErr    error
 	resourceVersion string // where the next watch starts
 
 	mu             sync.Mutex // guards all below
 	objects        source.MemoryReader
-	watchForbidden bool  // the account may not watch
-	syncErr        error // why the copy is out of date
+	watchForbidden bool  // the store then polls instead
+	syncErr        error // non-nil while objects may be out of date
 }
 
 // trimManagedFields drops the managed fields of a pod, which are half of its size.
@@ -76,7 +76,6 @@ func (s *store) forEachObject(ctx context.Context, k source.Kind, q source.Query
 	return err
 }
 
-// list reads all objects from the API and replaces the contents of the store.
 func (s *store) list(ctx context.Context) error {
 	objects := source.MemoryReader{}
 	version, err := s.api.Each(ctx, func(o source.Object) { objects.Put(trimManagedFields(o)) })
@@ -103,7 +102,6 @@ func (s *store) keepUpToDate(ctx context.Context) {
 			err = s.watch(ctx)
 		}
 
-		// The watch ran for a long time, so start the backoff over.
 		if time.Since(start) > maxBackoff {
 			backoff = minBackoff
 		}
@@ -114,7 +112,8 @@ func (s *store) keepUpToDate(ctx context.Context) {
 			s.setSyncState(true, nil)
 			backoff = maxBackoff
 		case err != nil && !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) && !apierrors.IsNotFound(err):
-			// Report the store as out of date. An expired resource version or a deleted CRD only needs a new list.
+			// The watch failed, so report the store as out of date. An expired resource version or a deleted CRD is no failure:
+			// the list below recovers from both.
 			s.setSyncState(false, fmt.Errorf("watch %s: %w", s.scope, err))
 		}
 
@@ -151,7 +150,6 @@ func (s *store) clearObjects() {
 	s.syncErr = nil
 }
 
-// watch applies events to the store until the watch is closed or ctx is canceled.
 func (s *store) watch(ctx context.Context) error {
 	w, err := s.api.Watch(ctx, metav1.ListOptions{ResourceVersion: s.resourceVersion, AllowWatchBookmarks: true})
 	if err != nil {

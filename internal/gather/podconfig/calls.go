@@ -16,7 +16,7 @@ import (
 // mount it. The zero value is ready to use.
 type CallFinder struct{ callsByFile map[fileKey][]facts.Call }
 
-// fileKey identifies a mounted file. It includes the text, because variables can differ between pods.
+// fileKey identifies a mounted file. It includes the text after variable expansion, which can differ between pods.
 type fileKey struct {
 	facts.Setting
 	text string
@@ -56,10 +56,10 @@ func (f *CallFinder) Calls(pod *corev1.Pod, configMap func(name string) *corev1.
 func findEnvPorts(values []Value) map[hostPortPairKey]portSetting {
 	ports := map[hostPortPairKey]portSetting{}
 	for _, v := range values {
-		stem, isPort := splitHostPortKey(v.Name)
-		if isPort && stem != "" && v.Kind == KindEnv {
-			scope := hostPortPairKey{keyPrefix: stem, blockID: v.ContainerIndex}
-			ports[scope] = portSetting{number: parsePort(strings.TrimSpace(v.Text)), setting: v.Setting}
+		prefix, isPort := splitHostPortKey(v.Name)
+		if isPort && prefix != "" && v.Kind == KindEnv {
+			pairKey := hostPortPairKey{keyPrefix: prefix, blockID: v.ContainerIndex}
+			ports[pairKey] = portSetting{number: parsePort(strings.TrimSpace(v.Text)), setting: v.Setting}
 		}
 	}
 	return ports
@@ -72,7 +72,7 @@ func dedupeCalls(calls []facts.Call) []facts.Call {
 		return cmp.Or(model.CompareBool(a.Port == 0, b.Port == 0), model.CompareBool(a.Guessed, b.Guessed))
 	})
 
-	// Calls with a port sort first. Each one marks its bare host as seen too, which is the Address of a portless call.
+	// Calls with a port come first. Seeing "db:5432" also marks "db" as seen, which drops a later call without a port.
 	seen := map[string]bool{}
 	return slices.DeleteFunc(calls, func(c facts.Call) bool {
 		isDuplicate := seen[c.Address()]

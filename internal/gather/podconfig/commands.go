@@ -21,7 +21,7 @@ const maxArgumentsLen = 200
 // scanCommandArgs records the host in the arguments of a well-known command. It ignores other commands.
 func (s *scanner) scanCommandArgs(command, arguments string, offset int) {
 	if len(arguments) > maxArgumentsLen {
-		// Cut at a space, because half a host or port would be a wrong one.
+		// Truncate at a space, so that no host or port is cut in half.
 		arguments = arguments[:strings.LastIndexByte(arguments[:maxArgumentsLen], ' ')+1]
 	}
 
@@ -44,14 +44,13 @@ func (s *scanner) scanCommandArgs(command, arguments string, offset int) {
 	}
 }
 
-// scanDatabaseClientArgs records the host and port in the flags of a database client.
 func (s *scanner) scanDatabaseClientArgs(command, arguments string, offset int) {
 	host := hostFlagRE.FindStringSubmatch(arguments)
 	if host == nil {
 		return
 	}
 	if hostFlagRE.MatchString(arguments[len(host[0]):]) {
-		return // with two hosts, one of them may be part of a password
+		return // a second -h flag suggests that one of the two is really part of a password
 	}
 
 	call := facts.Call{Host: host[1]}

@@ -8,11 +8,13 @@ import (
 var (
 	// urlOptionRE matches an option after a host, as in redis://db,password=a@b.
 	urlOptionRE = regexp.MustCompile(`[,;&][\w.-]+=`)
-	// keyOrFlagRE matches a name before its value, but not the user in user:password.
+	// keyOrFlagRE matches a key or flag with its separator, such as "Password=" or "--token ". It does not match "user:"
+	// in user:password.
 	keyOrFlagRE = regexp.MustCompile(`\B-[\w.-]+\s|[\w.-]+(?:["']?\s*=|["']\s*:|:\s)`)
 	// passwordStartRE matches a colon after which a password may start.
 	passwordStartRE = regexp.MustCompile(`:\S`)
-	// passwordEndRE matches a line that may start with the rest of a password.
+	// passwordEndRE matches text whose first word contains an @, such as "word@host". That word may end a password from
+	// the previous line.
 	passwordEndRE = regexp.MustCompile(`^\s*[^\s:="']*@`)
 	wrappedWordRE = regexp.MustCompile(`[^\s,;"']\\\r?\n`)
 )
@@ -25,7 +27,7 @@ func (s *scanner) stripComment(line string) (text string, inPassword bool) {
 		text, _, _ = strings.Cut(text, " ; ")
 	}
 
-	// Once a possible password is wrapped with a backslash, the flag stays set for each further wrapped line.
+	// A backslash can wrap a password over several lines. Treat all of those lines as part of the password.
 	mayHavePassword := passwordStartRE.MatchString(text)
 	s.inWrappedPassword = (s.inWrappedPassword || mayHavePassword) && endsInWrappedWord(text)
 	if s.inWrappedPassword {
@@ -46,9 +48,9 @@ func endsInWrappedWord(line string) bool {
 	return strings.Contains(line, `\`) && wrappedWordRE.MatchString(line)
 }
 
-// skipCredentials handles a line whose last @ is at lastAt, and returns the offset at which addresses may follow. The @
-// either ends a password, as in user:password@tcp(db:3306), or is part of one, as in Server=db;Password=a@b. It also
-// updates the current key.
+// skipCredentials returns the offset in line after the credentials, where scanning for addresses can resume. lastAt is
+// the offset of the line's last @. That @ either follows a password, as in user:password@tcp(db:3306), or is inside
+// one, as in Server=db;Password=a@b. skipCredentials also updates s.key.
 func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue bool) int {
 	before := line[from:lastAt]
 
@@ -60,7 +62,7 @@ func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue boo
 			continue
 		}
 
-		// The words before the key may hold addresses. Scan them unless a password may have started among them.
+		// The text before the key may hold addresses, such as "Server=db;". Scan it, unless it looks like user:password.
 		if !passwordStartRE.MatchString(before[:keyEnd]) {
 			s.scanWords(line[:from+keyStart], from, expectValue)
 		}
@@ -68,11 +70,12 @@ func (s *scanner) skipCredentials(line string, from, lastAt int, expectValue boo
 		return lastAt + indexOrEnd(line[lastAt:], " \t")
 	}
 
-	// Otherwise the @ ends user:password, and an address may follow it. If the line has no key of its own yet, its first
-	// word is the key. "@tcp(" in a MySQL DSN always precedes an address.
+	// No secret key precedes the @, so the text is user:password@address. Use the first word as the key, unless the line
+	// has a key already.
 	if fields := strings.Fields(before); len(fields) > 0 && s.key == s.parentKey {
 		s.key = wordRE.FindString(fields[0])
 	}
+	// In a MySQL DSN, an address always follows "@tcp(".
 	if strings.HasPrefix(line[lastAt:], "@tcp(") && s.currentKeyRole() != roleSecret {
 		s.key = "address"
 		return lastAt + len("@tcp(")

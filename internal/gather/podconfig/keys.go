@@ -34,9 +34,10 @@ var (
 	unrelatedWords    = wordSet("listen listener listeners bind advertise advertised announce allowed trusted whitelist " +
 		"allowlist origin origins cors csrf redirect callback external public browser href link icon logo " +
 		"image tag version chown owner label labels schema xmlns description example runbook noproxy vite")
-	unrelatedPhraseRE = regexp.MustCompile(`no proxy|react app|vue app|root url|site url|server name|web host|virtual host`)
-	camelCaseRE       = regexp.MustCompile(`([a-z0-9])([A-Z])`)
-	// nginxPassDirectives must match exactly, because PROXY_PASS may be the password for a proxy.
+	unrelatedPhraseRE = regexp.MustCompile(
+		`no proxy|react app|vue app|root url|site url|server name|web host|virtual host`)
+	camelCaseRE = regexp.MustCompile(`([a-z0-9])([A-Z])`)
+	// nginxPassDirectives are compared case-sensitively, because the variable PROXY_PASS may hold a proxy's password.
 	nginxPassDirectives = wordSet("proxy_pass grpc_pass fastcgi_pass uwsgi_pass scgi_pass")
 )
 
@@ -80,10 +81,10 @@ func classifyKey(name string) keyRole {
 	return role
 }
 
-// splitHostPortKey returns the part of a name that a host setting and its port setting share, such as "db" for DB_HOST and
-// DB_PORT. Digits are part of the stem, so that DB1_HOST and DB2_HOST differ. For any other kind of name, it returns a
-// stem that no port setting has.
-func splitHostPortKey(name string) (stem string, isPort bool) {
+// splitHostPortKey returns the prefix that a host setting and its port setting share, such as "db" for DB_HOST and
+// DB_PORT, and whether name is the port setting. The prefix includes the name's digits, so DB1_HOST and DB2_HOST
+// differ. If name is neither a host nor a port setting, the prefix matches no port setting.
+func splitHostPortKey(name string) (keyPrefix string, isPort bool) {
 	text := strings.Join(splitName(name), "")
 	text = strings.TrimSuffix(text, "number")
 	text = strings.TrimSuffix(text, "value")
@@ -96,7 +97,6 @@ func splitHostPortKey(name string) (stem string, isPort bool) {
 	return unresolvedVariable, false
 }
 
-// keepDigit is a mapping for strings.Map that drops everything but digits.
 func keepDigit(c rune) rune {
 	if c < '0' || c > '9' {
 		return -1

@@ -34,7 +34,8 @@ type Value struct {
 	Text           string
 	Unexpanded     string // Text before references to variables were expanded
 	ContainerIndex int
-	// WordFields maps the offset of each word in a command's Text to the pod field that holds the word.
+	// WordFields is set for commands. It maps the offset of each word in Text to the word's pod field, such as
+	// "spec.containers[0].args[1]".
 	WordFields map[int]string
 }
 
@@ -47,7 +48,6 @@ var variableRefRE = regexp.MustCompile(`\$\([\w.-]+\)|\$\{[^{}]*\}|\$\w+|\{\{[^{
 // maxExpandedLen limits the size of a value after expansion. Without it, the size could double with each variable.
 const maxExpandedLen = 1 << 20
 
-// containerReader collects the settings of one container.
 type containerReader struct {
 	*corev1.Container
 	pod            *corev1.Pod
@@ -132,9 +132,9 @@ func (c containerReader) configMapData(configMap string) map[string]string {
 	return nil
 }
 
-// expandVariables replaces references to variables with their values. A variable that is unknown, too long, multi-line
-// or a credential becomes unresolvedVariable. Only its name marks a credential as secret, and expansion would lose that
-// name.
+// expandVariables replaces references to variables with their values. A variable that is unknown, too long or
+// multi-line becomes unresolvedVariable. So does a credential such as $DB_PASSWORD, because its value could not be
+// recognized as secret afterwards.
 func (c containerReader) expandVariables(text string) string {
 	if !strings.Contains(text, "$") && !strings.Contains(text, "{{") && !strings.Contains(text, "%(") {
 		return text
@@ -176,7 +176,6 @@ func (c containerReader) commandLine() Value {
 	return v
 }
 
-// mountedFiles returns the files that the container mounts from ConfigMaps.
 func (c containerReader) mountedFiles() (files []Value) {
 	for _, mount := range c.VolumeMounts {
 		for _, volume := range c.pod.Spec.Volumes {

@@ -11,14 +11,15 @@ import (
 	"minato/internal/gather/facts"
 )
 
-// hostPortPairKey pairs a host setting with its port setting. Both have the same key stem, and are in the same block of a
-// file or among the environment variables of the same container.
+// hostPortPairKey links a host setting to its port setting, such as DB_HOST to DB_PORT. Two settings belong together if
+// their names have the same prefix and they are in the same block of a file, or in the same container's environment.
 type hostPortPairKey struct {
-	keyPrefix string // see splitHostPortKey
-	blockID   int    // the ID of the block, or the index of the container
+	keyPrefix string // "db" for DB_HOST and DB_PORT
+	blockID   int    // an indentBlock's id or, for environment variables, the container's index
 }
 
-// portSource says whether a separate setting, such as DB_PORT, may still supply the port of a call.
+// portSource says where the port of a call comes from: the address itself, as in db:5432, or possibly a separate
+// setting such as DB_PORT.
 type portSource bool
 
 const (
@@ -35,13 +36,13 @@ type portSetting struct {
 type scanner struct {
 	Value
 	calls               []facts.Call
-	pairKeysByCallIndex map[int]hostPortPairKey // by index in calls; a port setting may complete them
+	pairKeysByCallIndex map[int]hostPortPairKey // for calls whose port may be in a separate setting
 	portSettings        map[hostPortPairKey]portSetting
 	// isSourceCode is true if the value is a source file. A plain word in it is a variable, not a host.
 	isSourceCode bool
 
 	lineOffset        int    // where the current line starts in Text
-	inWrappedPassword bool   // a backslash continues the last word of the line, which may be a password
+	inWrappedPassword bool   // a backslash wraps a possible password onto the next line
 	key               string // the most recent word that may be the key of the following words
 	parentKey         string // the key of the enclosing block, such as the name of a YAML list
 	blocks            []indentBlock
@@ -52,7 +53,7 @@ type scanner struct {
 type indentBlock struct {
 	indent  int
 	id      int    // the offset of its first line
-	lastKey string // the first word of its latest line
+	lastKey string // the first word of the last line scanned in this block
 }
 
 const hostPattern = `(\[[0-9a-fA-F:]+\]|[a-zA-Z0-9\x00][\w\x00.-]*)`
@@ -89,38 +90,42 @@ func scanValue(v Value, envPorts map[hostPortPairKey]portSetting) []facts.Call {
 
 	s.applyPortSettings(envPorts)
 
-	// Drop the names of nginx upstream blocks. A name with an explicit port is a real host.
+	// In "proxy_pass http://app", app may name an nginx upstream block and not a host. Drop such calls, unless they have
+	// an explicit port.
 	return slices.DeleteFunc(s.calls, func(call facts.Call) bool {
 		return s.nginxUpstreams[call.Host] && call.PortSetting == facts.Setting{}
 	})
 }
 
-// applyPortSettings gives the calls without a port the port from the matching setting, if there is one.
+// applyPortSettings looks for a setting such as DB_PORT for each call whose address has no explicit port, and sets the
+// call's port from that setting.
 func (s *scanner) applyPortSettings(envPorts map[hostPortPairKey]portSetting) {
-	for i, scope := range s.pairKeysByCallIndex {
+	for i, pairKey := range s.pairKeysByCallIndex {
 		call := &s.calls[i]
-		if port, ok := s.findPortSetting(scope, envPorts); ok {
+		if port, ok := s.findPortSetting(pairKey, envPorts); ok {
 			call.Port = port.number
 			call.PortSetting = port.setting
 		}
 
-		// In a file, a bare word may be anything, such as the label of a metric.
+		// In a file, a name without a port is only a guess: it could also be a metric label, for example.
 		if s.Kind == KindFile && call.Port == 0 && !isServiceDNSName(call.Host) {
 			call.Guessed = true
 		}
 	}
 }
 
-// findPortSetting returns the port setting for a host. Among environment variables, a suffix of the stem matches too:
-// API_PORT may belong to SHOP_API_URL.
-func (s *scanner) findPortSetting(scope hostPortPairKey, envPorts map[hostPortPairKey]portSetting) (portSetting, bool) {
-	port, ok := s.portSettings[scope]
+// findPortSetting returns the port setting that belongs to a host setting. For environment variables, the host's name
+// may have an extra prefix: API_PORT also belongs to SHOP_API_URL.
+func (s *scanner) findPortSetting(
+	pairKey hostPortPairKey, envPorts map[hostPortPairKey]portSetting,
+) (portSetting, bool) {
+	port, ok := s.portSettings[pairKey]
 	if ok || s.Kind != KindEnv {
 		return port, ok
 	}
 
-	for stem := scope.keyPrefix; len(stem) > 1; stem = stem[1:] {
-		if port, ok := envPorts[hostPortPairKey{keyPrefix: stem, blockID: s.ContainerIndex}]; ok {
+	for prefix := pairKey.keyPrefix; len(prefix) > 1; prefix = prefix[1:] {
+		if port, ok := envPorts[hostPortPairKey{keyPrefix: prefix, blockID: s.ContainerIndex}]; ok {
 			return port, true
 		}
 	}
@@ -148,7 +153,6 @@ func (s *scanner) scanLine(line string) {
 		s.key = s.Name
 	}
 
-	// URLs and the plain words between them alternate.
 	expectValue := s.key != ""
 	from := 0
 	schemes := findSchemes(line)
@@ -180,7 +184,7 @@ func findSchemes(line string) (schemes [][]int) {
 			sincePrevious := line[schemes[len(schemes)-1][1]:match[0]]
 			rest := line[match[1]:]
 			restOfWord := rest[:indexOrEnd(rest, " \t")]
-			// No space since the previous scheme, and an @ still to come: this may be inside user:password@host.
+			// Skip a scheme that is inside the previous URL's password, as in redis://user:a://b@host.
 			if !strings.ContainsAny(sincePrevious, " \t") && strings.Contains(restOfWord, "@") {
 				continue
 			}
@@ -190,14 +194,14 @@ func findSchemes(line string) (schemes [][]int) {
 	return schemes
 }
 
-// trackIndentation updates the stack of blocks for a line of a file, and sets parentKey. A host and a port belong together
-// only within one block.
+// trackIndentation updates s.blocks and s.parentKey for the next line of a file. A host setting is paired only with a
+// port setting of the same block.
 func (s *scanner) trackIndentation(line string) {
 	text := strings.TrimLeft(line, " \t-")
 	indent := len(line) - len(text)
 
-	// Close the blocks that this line has left. A list item or an INI section also closes the block at its own
-	// indentation.
+	// Close the blocks that are indented further than this line. A new list item or INI section also closes the block with
+	// the same indentation.
 	startsBlock := strings.Contains(line[:indent], "-") || strings.HasPrefix(text, "[")
 	for len(s.blocks) > 0 {
 		top := s.blocks[len(s.blocks)-1]
@@ -210,7 +214,6 @@ func (s *scanner) trackIndentation(line string) {
 		s.blocks = s.blocks[:len(s.blocks)-1]
 	}
 
-	// A line that is indented further opens a new block.
 	if n := len(s.blocks); n == 0 || s.blocks[n-1].indent < indent {
 		s.blocks = append(s.blocks, indentBlock{indent: indent, id: s.lineOffset})
 	}
@@ -220,19 +223,19 @@ func (s *scanner) trackIndentation(line string) {
 	s.parentKey = ""
 	if n > 1 {
 		s.parentKey = s.blocks[n-2].lastKey
-	} else if !strings.Contains(strings.TrimSpace(s.Text), "\n") { // the file holds one setting, and is named after it
+	} else if !strings.Contains(strings.TrimSpace(s.Text), "\n") { // a one-line file uses its file name as the key
 		s.parentKey = s.Name
 	}
 }
 
-// scanURL records the hosts of a URL. rest is the text after "://", and the result is how many of its bytes belong to
-// the URL.
+// scanURL records the hosts of a URL. rest is the text after "://". It returns the number of bytes of rest that belong
+// to the URL.
 func (s *scanner) scanURL(rawScheme, rest string, offset int) (length int) {
 	length = indexOrEnd(rest, " \t\n\"'`")
 	authority := rest[:indexOrEnd(rest[:length], "/?#")]
 
-	// An @ after the authority may end a password that contains a slash or a space. An @ after an option may be part
-	// of a password. In both cases, nothing before it is safe to report.
+	// Record no host if the supposed host may be part of a password. The password may contain a slash or a space, as in
+	// redis://user:a/b@db, or be an option's value, as in redis://db,password=a@b.
 	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
 		if at >= len(authority) || urlOptionRE.MatchString(rest[:at]) {
 			return at + indexOrEnd(rest[at:], " \t\n")
@@ -318,7 +321,8 @@ func (s *scanner) scanWords(line string, from int, expectValue bool) {
 
 		isKey := looksLikeKey(word, separator)
 		if !isKey {
-			// A word that other words follow may be part of a sentence, unless its key is on the same line.
+			// In "DB_HOST=ask the admin", "ask" starts a sentence and is no host. A word is a whole value only if it is the last
+			// word, follows a key on the same line, or precedes a comma.
 			isWholeValue := expectValue && (isLast || !s.isKeyInherited() || strings.Contains(separator, ","))
 			if s.scanValueWord(word, start, isWholeValue) {
 				// More values for the same key may follow, until a semicolon.
@@ -327,7 +331,8 @@ func (s *scanner) scanWords(line string, from int, expectValue bool) {
 			}
 		}
 
-		// A credential must not become the key of the next word. Only the next flag of a command ends the secret.
+		// The word is part of a credential, so it must not become the current key. In a command, a word that starts with "-"
+		// is the next flag instead, and does become the key.
 		if s.currentKeyRole() == roleSecret && (expectValue || !isKey) {
 			expectValue = s.Kind == KindCommand && word[0] == '-'
 			if expectValue {
@@ -352,8 +357,8 @@ func looksLikeKey(word, separator string) bool {
 	return strings.Contains(separator, "=") || assignmentRE.MatchString(separator)
 }
 
-// isKeyInherited reports whether the current key comes from the variable's name or the parent block, and not from the
-// line itself. Such a line may be a sentence or a directive.
+// isKeyInherited reports whether the current key is the name of the environment variable or of the enclosing block, as
+// opposed to a word on the current line.
 func (s *scanner) isKeyInherited() bool {
 	return (s.Kind == KindEnv && s.key == s.Name) || (s.Kind == KindFile && s.key == s.parentKey)
 }
@@ -361,11 +366,11 @@ func (s *scanner) isKeyInherited() bool {
 // scanValueWord records a word if it is a host or a port, and reports whether it is one. isWholeValue is true if the
 // word is the entire value of its key, and not part of a sentence.
 func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool {
-	// Under a key such as DB_PORT, remember the port for the host setting with the same stem.
-	stem, isPortKey := splitHostPortKey(s.key)
+	// The word is the value of a key such as DB_PORT. Save it for the matching host setting, DB_HOST.
+	prefix, isPortKey := splitHostPortKey(s.key)
 	if isPortKey && (parsePort(word) != 0 || word == unresolvedVariable) {
-		scope := hostPortPairKey{keyPrefix: stem, blockID: s.currentBlockID()}
-		s.portSettings[scope] = portSetting{number: parsePort(word), setting: s.settingAt(offset)}
+		pairKey := hostPortPairKey{keyPrefix: prefix, blockID: s.currentBlockID()}
+		s.portSettings[pairKey] = portSetting{number: parsePort(word), setting: s.settingAt(offset)}
 		return true
 	}
 
@@ -386,7 +391,7 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 	switch {
 	case hasPort && call.Port == 0 && port != unresolvedVariable: // the text after the colon is no port
 		return false
-	case call.Guessed && call.Port < 20: // redis:7 is an image
+	case call.Guessed && call.Port < 20: // probably an image tag, as in redis:7
 		return false
 	case hasPort:
 		s.recordCall(call, offset, portFromAddress)
@@ -404,7 +409,8 @@ func (s *scanner) scanValueWord(word string, offset int, isWholeValue bool) bool
 // isServiceDNSName reports whether host is the DNS name of a Service, such as db.shop.svc.
 func isServiceDNSName(host string) bool { return strings.Contains(host+".", ".svc.") }
 
-// currentBlockID identifies the current block. Outside of files, each line is its own block.
+// currentBlockID returns the ID of the innermost open block. Commands and environment variables have no blocks, so each
+// of their lines gets its own ID.
 func (s *scanner) currentBlockID() int {
 	if len(s.blocks) == 0 {
 		return s.lineOffset
@@ -427,14 +433,21 @@ func (s *scanner) recordCall(call facts.Call, offset int, source portSource) {
 	}
 
 	call.HostSetting = s.settingAt(offset)
-	// Either leave the port for applyPortSettings to fill in, or record that it is written next to the host.
-	if source == portFromSeparateSetting {
-		stem, _ := splitHostPortKey(s.key)
-		s.pairKeysByCallIndex[len(s.calls)] = hostPortPairKey{keyPrefix: stem, blockID: s.currentBlockID()}
-	} else {
+	if source == portFromAddress {
 		call.PortSetting = call.HostSetting
+		s.calls = append(s.calls, call)
+		return
 	}
+
+	// The port setting may not have been scanned yet, so applyPortSettings looks for it at the end.
 	s.calls = append(s.calls, call)
+	s.pairKeysByCallIndex[len(s.calls)-1] = s.currentPairKey()
+}
+
+// currentPairKey returns the key that links the setting being scanned to its host or port setting.
+func (s *scanner) currentPairKey() hostPortPairKey {
+	prefix, _ := splitHostPortKey(s.key)
+	return hostPortPairKey{keyPrefix: prefix, blockID: s.currentBlockID()}
 }
 
 // isRemoteHost reports whether host can name something other than the pod itself.
@@ -448,11 +461,11 @@ func isRemoteHost(host string) bool {
 	return strings.ContainsFunc(host, unicode.IsLetter) // a number is no host name
 }
 
-// settingAt returns the field and line of the pod's configuration that hold an offset of the current line.
+// settingAt returns the place in the pod's configuration of the byte at offset in the current line.
 func (s *scanner) settingAt(offset int) facts.Setting {
 	offset += s.lineOffset
 
-	// Each word of a command is in a field of its own. Find the last word that starts at or before the offset.
+	// A command's Text joins all elements of command and args. Find the element that contains the offset.
 	setting := s.Setting
 	fieldStart := 0
 	for start, field := range s.WordFields {
@@ -466,7 +479,6 @@ func (s *scanner) settingAt(offset int) facts.Setting {
 	return setting
 }
 
-// parsePort returns a port number, or 0 if the text is not one.
 func parsePort(port string) uint16 {
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {

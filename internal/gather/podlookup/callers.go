@@ -40,9 +40,9 @@ func (s *newestPodByWorkload) add(o *corev1.Pod, p model.Pod) {
 // Callers returns the workloads of a namespace whose configuration contains addresses. An empty namespace means all
 // namespaces. It reads no Secrets.
 func (p *Lookup) Callers(namespace string) (callers []facts.Caller) {
-	// Listing the pods fills p.samples.
+	// List the pods for the side effect of filling p.newestPods.
 	switch {
-	case p.preloaded != nil: // already filled
+	case p.preloaded != nil: // Add or Preload has filled it
 	case namespace == "":
 		p.listPodsEverywhere(source.Query{})
 	default:
@@ -75,7 +75,7 @@ func (p *Lookup) configMapsUsedBy(scope string, workloads []model.ObjectRef) map
 
 	used := map[model.ObjectName]*corev1.ConfigMap{}
 	namespaces := map[string]bool{}
-	// Run podconfig.Values only to learn which ConfigMaps it asks for. Their entries stay nil until keep fills them.
+	// Run podconfig.Values only to learn the names of the ConfigMaps that the pods use. The ConfigMaps are read below.
 	for _, w := range workloads {
 		podconfig.Values(p.newestPods[w].object, func(name string) *corev1.ConfigMap {
 			used[model.ObjectName{Namespace: w.Namespace, Name: name}] = nil

@@ -20,7 +20,7 @@ import (
 type objectIndex struct {
 	pods            []model.Pod
 	byName          map[model.ObjectName]model.Pod
-	byLabel         map[labelKey][]int // these three maps hold indexes into pods
+	byLabel         map[labelKey][]int // byLabel, byAddr and byNode hold indexes into pods
 	byAddr          map[netip.Addr][]int
 	byNode          map[string][]int
 	configMaps      map[model.ObjectName]*corev1.ConfigMap
@@ -80,9 +80,7 @@ func (p *Lookup) Add(objects ...runtime.Object) {
 	}
 }
 
-// addPod appends a pod to h.pods, and records its position there in each index.
 func (h *objectIndex) addPod(pod model.Pod) {
-	// An empty label finds all pods of a namespace. An empty namespace finds a label in the whole cluster.
 	keys := []labelKey{{pod.Namespace, ""}}
 	for k, v := range pod.Labels {
 		keys = append(keys, labelKey{pod.Namespace, k + "=" + v}, labelKey{"", k + "=" + v})

@@ -149,10 +149,11 @@ func (d *Document) IsObject() bool {
 var errUnrendered = errors.New(ReasonUnrendered)
 
 var (
-	helmSourceComment     = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
-	kindLine              = regexp.MustCompile(`(?m)^kind *:`)
-	typeFieldPattern      = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
-	integerAsFloatPattern = regexp.MustCompile(`": *\d+\.0+\s*[,}]`) // kubectl sends 80.0 as 80, and so does the YAML parser
+	helmSourceComment = regexp.MustCompile(`\A(?:\s*#.*\n)*?\s*# Source: *(\S+)`)
+	kindLine          = regexp.MustCompile(`(?m)^kind *:`)
+	typeFieldPattern  = regexp.MustCompile(`(?m)^(kind|apiVersion) *:|"apiVersion" *:`)
+	// kubectl sends 80.0 as 80, and so does the YAML parser
+	integerAsFloatPattern = regexp.MustCompile(`": *\d+\.0+\s*[,}]`)
 	yamlErrorPattern      = regexp.MustCompile(`(?s)^.*?yaml: (?:line (\d+): )?(.*)`)
 
 	unknownAliasError = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
@@ -201,7 +202,6 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 		}
 
 		end := int(decoder.InputOffset())
-		// Advance firstLine past the white space before the object, and then past the object itself.
 		firstLine += bytes.Count(text[:end-len(value)], []byte("\n"))
 		docs = append(docs, &Document{file: file, firstLine: firstLine, text: value})
 		firstLine += bytes.Count(value, []byte("\n"))
@@ -221,7 +221,8 @@ func splitJSON(file string, firstLine int, text []byte) (docs []*Document) {
 
 // toJSON converts the document to JSON. On failure it also returns the line of the error, relative to the document.
 func (d *Document) toJSON() (value []byte, line int, err error) {
-	// Valid JSON is used as it is, unless it has a number such as 80.0, which the YAML parser turns into 80.
+	// Valid JSON needs no conversion, unless it has a number such as 80.0. The YAML parser turns that into 80, as kubectl
+	// does.
 	if json.Valid(d.text) && !integerAsFloatPattern.Match(d.text) {
 		return bytes.TrimSpace(d.text), 0, nil
 	}
@@ -255,7 +256,7 @@ func (d *Document) describeYAMLError(parseErr error, templateOffset int) (line i
 		reason = m[2]
 	}
 
-	// Only braces near the error indicate a template: rendered manifests have them too, in alerts and dashboards.
+	// Report an unrendered template only if "{{" is near the error. Rendered alerts and dashboards contain "{{" too.
 	for _, near := range []int{line - 1, line, line + 1} {
 		if strings.Contains(d.lineText(near), "{{") {
 			return near, errUnrendered
@@ -265,7 +266,7 @@ func (d *Document) describeYAMLError(parseErr error, templateOffset int) (line i
 		return d.lineAt(templateOffset), errUnrendered
 	}
 
-	// For an unknown alias, the redacted reason has neither a name nor a line, so search for the alias.
+	// The parser reports no line for an unknown alias, so search the text for the alias.
 	if m := unknownAliasError.FindStringSubmatch(parseErr.Error()); m != nil {
 		offset := bytes.Index(d.text, []byte("*"+m[1]))
 		line = d.lineAt(max(0, offset))
@@ -282,7 +283,6 @@ func (d *Document) describeYAMLError(parseErr error, templateOffset int) (line i
 // lineAt returns the line number, within the document, of a byte offset.
 func (d *Document) lineAt(offset int) int { return 1 + bytes.Count(d.text[:offset], []byte("\n")) }
 
-// lineText returns the text of the document's line with the given number, or "" if there is no such line.
 func (d *Document) lineText(number int) string {
 	for line := range bytes.Lines(d.text) {
 		number--

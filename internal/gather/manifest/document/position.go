@@ -106,7 +106,6 @@ func (d *Document) Locate(field string) Position {
 		return d.positionAt(1)
 	}
 
-	// Walk down the path as far as it exists, and remember the line of the last key found.
 	node := d.tree.Content[0]
 	line := node.Line
 	for field = DottedPath(field); field != ""; {

@@ -42,7 +42,6 @@ func newClient(ctx context.Context, hosts []string) *client {
 	}
 }
 
-// checkPublic returns an error unless a is a public unicast address.
 func checkPublic(a netip.Addr) error {
 	a = a.Unmap()
 	if !a.IsGlobalUnicast() || a.IsPrivate() || netip.MustParsePrefix("100.64.0.0/10").Contains(a) {
@@ -57,7 +56,7 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 		return nil, errors.New("its host has a zone")
 	}
 
-	// An entry that names the host wins over AnyHost, and also allows private addresses.
+	// A host that is allowed by name may have a private address, even if the list also contains AnyHost.
 	for _, host := range c.allowedHosts {
 		nameMatches, _ := path.Match(strings.ToLower(host), strings.ToLower(u.Hostname()))
 		if host == AnyHost {
@@ -70,11 +69,13 @@ func (c *client) transportFor(u *url.URL) (t *http.Transport, err error) {
 	if t == nil {
 		return nil, fmt.Errorf("--helm-download does not name the host %s", u.Hostname())
 	}
-	// Only AnyHost matched. Check an IP address here already, because a request through a proxy skips the dialer's check.
+	// Only AnyHost matched, so the address must be public. Check a literal IP address here, because the dialer's check
+	// does not run for a request through an HTTP proxy.
 	if a, err := netip.ParseAddr(u.Hostname()); err == nil && checkPublic(a) != nil {
 		return nil, checkPublic(a)
 	}
-	if proxy, _ := c.unrestrictedTransport.Proxy(&http.Request{URL: u}); proxy != nil { // the proxy resolves the name
+	// an HTTP proxy resolves the name, so the address cannot be checked
+	if proxy, _ := c.unrestrictedTransport.Proxy(&http.Request{URL: u}); proxy != nil {
 		return c.unrestrictedTransport, nil
 	}
 	return t, nil
@@ -93,7 +94,8 @@ func (c *client) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := url.Parse(resp.Header.Get("Location")); err != nil { // net/http's error would quote it, token included
+	// net/http's error would quote an invalid Location, which may contain a token
+	if _, err := url.Parse(resp.Header.Get("Location")); err != nil {
 		resp.Header.Del("Location")
 	}
 

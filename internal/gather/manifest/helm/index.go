@@ -12,11 +12,10 @@ type index map[string][]indexEntry
 
 type indexEntry struct{ version, url string }
 
-// maxIndexNodes limits the estimated number of YAML nodes in an index.yaml.
 const maxIndexNodes = 5_000_000
 
-// estimateYAMLNodes estimates the number of nodes in a YAML text. The parser's memory use depends on that number far more
-// than on the length of the text.
+// estimateYAMLNodes estimates the number of nodes in a YAML text. The parser's memory use depends on that number far
+// more than on the length of the text.
 func estimateYAMLNodes(text []byte) (n int) {
 	for _, mark := range []string{",", "[", "{", ":", "?", "-"} {
 		n += bytes.Count(text, []byte(mark))

@@ -28,8 +28,8 @@ type Release struct {
 	APIVersions     []string
 	// UnreadValues names the sources of values that could not be read, such as Secrets.
 	UnreadValues []string
-	// ValuesGuessed is true if the real values are unknown, so the chart may fail only because required values are
-	// missing.
+	// ValuesGuessed is true if the release's real values are unknown. A rendering error may then be caused just by a
+	// missing required value.
 	ValuesGuessed bool
 	// Err says why the release cannot be rendered.
 	Err error
@@ -133,8 +133,8 @@ func (r *Renderer) Start(rel Release) (wait func() Result) {
 	}
 }
 
-// remainsAfterInstall reports whether an object stays in the cluster. Hooks that exist only during a test, an installation or
-// an uninstallation do not.
+// remainsAfterInstall reports whether an object stays in the cluster. Hooks that exist only during a test, an
+// installation or an uninstallation do not.
 func remainsAfterInstall(h document.Header) bool {
 	hook := h.Metadata.Annotations["helm.sh/hook"]
 	if hook == "" {
@@ -175,7 +175,7 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 	file, run := rel.Source.Origin()
 	for _, d := range rendered {
 		value, problem := d.JSON()
-		if problem != nil { // its reason may quote a value
+		if problem != nil { // omit problem.Reason, which may quote a secret value
 			result.Complete = false
 			result.Problems = append(result.Problems, rel.newWarning("cannot read the output of "+d.Template()))
 			continue
@@ -184,7 +184,7 @@ func (rel Release) buildResult(rendered []*document.Document) Result {
 		template, isLocal := rel.templateFile(d)
 		doc := document.NewRendered(value, file, run, func(field string) document.Position {
 			position := locateValue(slices.Concat(rel.defaultValues, rel.Values), d, field)
-			// A standalone chart has no release object to point to, so point to its template.
+			// A chart directory that is rendered on its own has no HelmRelease or Application, so point to the template file.
 			if position.File == "" && isLocal && filepath.Base(file) == ChartFile {
 				return document.Position{File: template}
 			}

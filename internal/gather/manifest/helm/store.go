@@ -60,7 +60,7 @@ var errNoDownloads = errors.New("--helm-download fetches it")
 // ensureArchive returns the path of a remote chart's archive. It downloads the archive if it is not cached or has
 // expired.
 func (s *store) ensureArchive(c Chart) (string, error) {
-	if !strings.Contains(c.Repository, "?") { // a token in the query may end with a slash
+	if !strings.Contains(c.Repository, "?") { // keep the slash if there is a query, where it may be part of a token
 		c.Repository = strings.TrimRight(c.Repository, "/")
 	}
 
@@ -69,7 +69,7 @@ func (s *store) ensureArchive(c Chart) (string, error) {
 	return s.archives.getOrCompute(file, func() (string, error) {
 		offline := len(s.allowedHosts) == 0
 		stat, statErr := os.Stat(file)
-		// Use the cached archive, unless it is for a version range, has expired, and can be downloaded again.
+		// Use the cached archive. Only an archive for a version range expires, and only if downloads are allowed.
 		if statErr == nil && (offline || isExactVersion(c.Version) || time.Since(stat.ModTime()) < versionRangeTTL) {
 			return file, nil
 		}
@@ -130,7 +130,6 @@ func (s *store) downloadChart(u *url.URL, c Chart, name, file string) (err error
 	return os.Rename(partial, file)
 }
 
-// downloadFromIndex looks up a chart in the index.yaml of an HTTP repository and returns its archive.
 func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) {
 	target := repository.JoinPath("index.yaml")
 	charts, err := s.indexes.getOrCompute(target.String(), func() (index, error) {
@@ -162,7 +161,8 @@ func (s *store) downloadFromIndex(repository *url.URL, c Chart) ([]byte, error) 
 	}
 
 	target = target.ResolveReference(link)
-	if !link.IsAbs() && target.Host == repository.Host { // send a token in the query only to the same host
+	// the repository's query may hold a token, so pass it only to the same host
+	if !link.IsAbs() && target.Host == repository.Host {
 		target.RawQuery = cmp.Or(repository.RawQuery, target.RawQuery)
 	}
 	if target.Scheme == "oci" {

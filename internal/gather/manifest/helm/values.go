@@ -118,8 +118,8 @@ func overlayJSON(base, override []byte) []byte {
 
 var portVariablePattern = regexp.MustCompile(`(?i)port":"(\$\{[^"]+\})"`)
 
-// portVariables returns the unresolved variables that are used as port numbers. A variable in a name survives
-// rendering, but one in a port is lost when a template converts it to a number.
+// portVariables returns the unresolved variables that the values use as port numbers, as in "port: ${PORT}". Such a
+// variable is lost when a template converts the port to a number, unlike a variable in a name.
 func (rel Release) portVariables(values []byte) (variables []string) {
 	for _, s := range rel.Settings {
 		values = fmt.Appendf(slices.Clip(values), "%q:%q", s.Name, s.Value)
@@ -132,15 +132,15 @@ func (rel Release) portVariables(values []byte) (variables []string) {
 
 var wordPattern = regexp.MustCompile(`[A-Z]?[a-z]{3,}`)
 
-// locateValue guesses which Helm value a field of a rendered object came from, because Helm does not record this. Among
-// the values equal to the field, it picks the one whose path shares the most words, at least two, with the field and
-// the kind. It returns the zero Position if there is none.
+// locateValue guesses which Helm value a field of a rendered object came from, because Helm does not record this. The
+// Helm value must equal the field's value, and its path must share at least two words with the object's kind and the
+// field's path. The path with the most shared words wins. Without a match, locateValue returns the zero Position.
 func locateValue(sources []Values, rendered *document.Document, field string) (position document.Position) {
 	if field == "" {
 		return position
 	}
 
-	// Starting at 1 requires at least two shared words. Later sources are searched first, so they win a tie.
+	// A match needs more than one shared word. Later sources are searched first, so they win a tie.
 	bestScore := 1
 	document.WalkLeaves(rendered.Field(field), field, func(field, wanted string) {
 		words := wordPattern.FindAllString(rendered.Header().Kind+" "+strings.TrimPrefix(field, "spec."), -1)
@@ -175,12 +175,13 @@ var (
 func (rel Release) redactValues(message string) string {
 	var secrets []string
 	collectSecret := func(path, text string) {
-		isSecret := redact.IsCredentialName(path) || sensitivePathPattern.MatchString(path) || sensitiveValuePattern.MatchString(text)
+		isSecret := redact.IsCredentialName(path) || sensitivePathPattern.MatchString(path) ||
+			sensitiveValuePattern.MatchString(text)
 		if len(text) > 3 && isSecret {
 			// A template may print the value as it is, escaped, or in base64.
 			quoted := strconv.Quote(text)
 			secrets = append(secrets, text, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(text)))
-			for line := range strings.Lines(text) { // toYaml re-indents multi-line values
+			for line := range strings.Lines(text) { // mask each line separately too, because toYaml changes the indentation
 				line = strings.TrimSpace(line)
 				if len(line) > 3 {
 					secrets = append(secrets, line)

@@ -26,7 +26,7 @@ func (c *cleaner) renderCharts(k *Kustomization) (entries []string) {
 		c.Problems = append(c.Problems, result.Problems...)
 		entries = append(entries, c.addRenderedObjects(result.Documents)...)
 
-		// Even a complete result lacks most hooks and all CRDs, which a patch may target.
+		// Rendering drops all CRDs and most Helm hooks, so a patch that targets one of them may match nothing.
 		c.hasSkippedParts = true
 		if !result.Complete {
 			entries = append(entries, c.addSourcePlaceholder(UnrenderedSource{
@@ -58,7 +58,7 @@ func (c *cleaner) newRelease(k *Kustomization, index int) helm.Release {
 
 	rel.ValuesGuessed = strings.Contains(rel.Name, "{{")
 
-	// Like kustomize, look for the chart in the chart home first. A chart without a repository can only be there.
+	// Like kustomize, look for a local copy under helmGlobals.chartHome first. A chart without a repo must be there.
 	globals := cmp.Or(k.HelmGlobals, new(types.HelmGlobals))
 	home := resolvePath(c.dir, cmp.Or(globals.ChartHome, types.HelmDefaultHome))
 	if chart.Repo != "" && chart.Version != "" {
@@ -118,7 +118,6 @@ func (c *cleaner) addRenderedObjects(documents []*document.Document) []string {
 	return []string{entry}
 }
 
-// encodeList wraps JSON objects in a v1 List.
 func encodeList(items [][]byte) []byte {
 	return fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "List", "items": [%s]}`, bytes.Join(items, []byte(",")))
 }

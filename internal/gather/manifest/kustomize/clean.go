@@ -18,8 +18,8 @@ import (
 	"minato/internal/text/redact"
 )
 
-// A gap is a placeholder object for an UnrenderedSource. It passes through the overlays like any other object, which
-// reveals the namespace that the source's objects would get.
+// These constants mark a placeholder object, which stands for an UnrenderedSource. kustomize transforms the placeholder
+// like any other object, which reveals the namespace that the source's objects would get.
 const placeholderAPIVersion, placeholderAnnotation = "kustomize.minato.io/v1", "kustomize.minato.io/gap"
 
 const reasonNoPlugins = "minato runs no plugin of kustomize, so this one is left out"
@@ -69,7 +69,7 @@ func (c *cleaner) cleanKustomization(k *Kustomization) {
 
 	c.cleanPatches(k)
 	if path := k.OpenAPI["path"]; path != "" && c.rewriteToLocalPath("openapi", &path) {
-		openapi.ResetOpenAPI() // otherwise the library keeps the first schema that it parsed
+		openapi.ResetOpenAPI() // otherwise kustomize keeps using the first schema that it parsed
 		k.OpenAPI = map[string]string{"path": path}
 		c.schemaReplaced = true
 	} else {
@@ -83,9 +83,8 @@ func (c *cleaner) cleanKustomization(k *Kustomization) {
 		c.warnSkipped("validators", reasonNoPlugins)
 	}
 
-	// These fields were converted above, or are left out.
 	k.CommonLabels = nil
-	k.Vars = nil // references to vars stay in the objects, where they count as unknown values
+	k.Vars = nil // each $(VAR) stays in the objects, and is later treated as an unknown value
 	k.HelmCharts = nil
 	k.HelmGlobals = nil
 	k.Validators = nil
@@ -100,8 +99,8 @@ func (c *cleaner) localPath(entry string) (string, bool) {
 	return "./" + filepath.ToSlash(relative), err == nil && c.isInRepository(path)
 }
 
-// reportProblem records that a part of the kustomization was removed. The position is the line that contains entry, or
-// else the field.
+// reportProblem records that a part of the kustomization was skipped. The problem points to the line that contains
+// entry or, if there is none, to field.
 func (c *cleaner) reportProblem(field, entry, reason string, warning bool) {
 	position, found := c.kustomizationDoc.FindLine(entry)
 	if entry == "" || !found {
@@ -113,8 +112,8 @@ func (c *cleaner) reportProblem(field, entry, reason string, warning bool) {
 
 func (c *cleaner) warnSkipped(field, reason string) { c.reportProblem(field, "", reason, true) }
 
-// rewriteToLocalPath rewrites *entry to a safe local path and reports whether it may be kept. If not, it records a problem.
-// An empty entry is kept unchanged.
+// rewriteToLocalPath rewrites *entry to a safe local path and reports whether it may be kept. If not, it records a
+// problem. An empty entry is kept unchanged.
 func (c *cleaner) rewriteToLocalPath(field string, entry *string) bool {
 	return c.rewriteToLocalPathNamed(field, entry, entryName(*entry))
 }
@@ -161,8 +160,8 @@ func (c *cleaner) cleanFiles(field string, entries []string) (kept []string) {
 	return kept
 }
 
-// cleanSources is like cleanFiles for resources and components, but replaces each removed entry with a gap. A gap is
-// not a valid component, so the gaps for components are added to k.Resources.
+// cleanSources is like cleanFiles for resources and components, but replaces each removed entry with a placeholder
+// object. A placeholder is not a valid component, so it is always listed as a resource.
 func (c *cleaner) cleanSources(field string, entries []string, k *Kustomization) (kept []string) {
 	for _, entry := range entries {
 		if path := resolvePath(c.dir, entry); entry != "" && isEmptyDir(path) {
@@ -172,11 +171,11 @@ func (c *cleaner) cleanSources(field string, entries []string, k *Kustomization)
 			continue
 		}
 
-		gap := c.addSourcePlaceholder(UnrenderedSource{Source: "the base " + entryName(entry)})
+		placeholder := c.addSourcePlaceholder(UnrenderedSource{Source: "the base " + entryName(entry)})
 		if field == "resources" {
-			kept = append(kept, gap)
+			kept = append(kept, placeholder)
 		} else {
-			k.Resources = append(k.Resources, gap)
+			k.Resources = append(k.Resources, placeholder)
 		}
 	}
 	return kept
@@ -221,10 +220,10 @@ func (c *cleaner) cleanPlugins(field string, entries []string, k *Kustomization)
 				kept = append(kept, c.addVirtualFile(canonicalJSON(value)))
 			default:
 				c.reportProblem(field, strings.TrimSpace(entry), reasonNoPlugins, true)
-				// A skipped generator might have produced any object, so leave a gap, unless it only generates Secrets.
+				// A skipped generator might have produced any object, so add a placeholder, unless it only generates Secrets.
 				if field == "generators" && !secretGeneratorKind.MatchString(h.Kind) {
-					gap := c.addSourcePlaceholder(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)})
-					k.Resources = append(k.Resources, gap)
+					placeholder := c.addSourcePlaceholder(UnrenderedSource{Source: strings.TrimSpace("the generator " + h.Kind)})
+					k.Resources = append(k.Resources, placeholder)
 				}
 			}
 		}
@@ -276,7 +275,6 @@ func canonicalJSON(value []byte) []byte {
 	return text
 }
 
-// cleanGenerator removes the unusable input files of a ConfigMap or Secret generator.
 func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 	var files []string
 	for _, entry := range g.FileSources {
@@ -309,15 +307,16 @@ func (c *cleaner) cleanGenerator(field string, g *types.GeneratorArgs) {
 		return err != nil
 	})
 
-	// The object to merge with may be in a skipped source, so generate a separate object under another name.
+	// The base object for "behavior: merge" or "replace" may be in a skipped source. Generate a separate object under
+	// another name instead.
 	if c.allowUnmatchedPatches && g.Behavior != "" {
 		g.Name = fmt.Sprint(g.Name, "-", len(c.inMemoryFiles))
 		g.Behavior = ""
 	}
 }
 
-// generatorEntryName formats a generator's file entry for a message. In KEY=PATH it may mask the path, because the
-// entry could be a literal in the wrong list, and the path a password.
+// generatorEntryName formats a generator's file entry for a message. For a Secret or a credential key, it masks the
+// PATH of KEY=PATH, because the user may have listed a literal KEY=PASSWORD as a file by mistake.
 func generatorEntryName(field, entry string) string {
 	key, path, named := strings.Cut(entry, "=")
 	switch {

@@ -14,9 +14,8 @@ import (
 // nameAtEnd matches a name at the end of a phrase, without the punctuation after it.
 const nameAtEnd = `\S*[^\s:"']`
 
-// safeErrorPhrases is an allowlist of the phrases in kustomize's errors that are safe to show. The errors may also quote
-// whole patches, objects and Secret literals, so all other text is dropped. A phrase may contain only the names of
-// files, objects and fields.
+// safeErrorPhrases lists the phrases of kustomize's errors that may be shown: those that contain only names of files,
+// objects and fields. All other text is dropped, because it may quote a patch, an object or a Secret literal.
 var safeErrorPhrases = regexp.MustCompile(strings.Join([]string{
 	// Files and directories.
 	`accumulating resources from '[^']+'`,
@@ -94,9 +93,9 @@ var safeErrorPhrases = regexp.MustCompile(strings.Join([]string{
 }, "|"))
 
 var (
-	// readDirAsFileError matches the error from kustomize first trying to read a directory as a file.
+	// readDirAsFileError matches a harmless error: kustomize tries to read each directory as a file first.
 	readDirAsFileError = regexp.MustCompile(`accumulating resources from '[^']*': file does not exist'`)
-	// definiteFailurePattern matches errors that cannot be caused by a part that minato removed.
+	// definiteFailurePattern matches errors that would also occur if minato had skipped nothing.
 	definiteFailurePattern = regexp.MustCompile(`already registered id|cycle detected`)
 	// resourceID matches an id that kustomize prints as a Go value.
 	resourceID = regexp.MustCompile(`resid\.ResId\{.*?Kind:"(\w*)".*?Name:"([^"]*)"[^}]*\}`)

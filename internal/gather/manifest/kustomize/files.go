@@ -23,14 +23,14 @@ type build struct {
 	Target
 	Result
 
-	repoRoot              string                      // files outside this directory are not read
-	topLevelNamespace     string                      // the target's namespace, for charts in its bases
-	allowUnmatchedPatches bool                        // patches may match no object
-	hasSkippedParts       bool                        // part of a kustomization was removed
+	repoRoot              string // files outside this directory are not read
+	topLevelNamespace     string // the default namespace for charts in bases
+	allowUnmatchedPatches bool
+	hasSkippedParts       bool
 	schemaReplaced        bool                        // a kustomization replaced the OpenAPI schemas
 	syntaxProblem         *document.Diagnostic        // why a file could not be parsed
 	inMemoryFiles         map[string][]byte           // cleaned kustomizations and virtual files, by path
-	sourcesByPlaceholder  map[string]UnrenderedSource // by name of the placeholder object
+	sourcesByPlaceholder  map[string]UnrenderedSource // by the placeholder object's name
 	patches               []patch                     // overlay patches come before base patches
 	generatorFiles        map[string]bool             // inputs of generators, which need not be YAML
 	documentsByFile       map[string][]*document.Document
@@ -42,8 +42,8 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 		return text, nil
 	}
 
-	// If the target lists its Resources, serve a generated kustomization.yaml and hide real kustomization files next to
-	// it.
+	// If Target.Resources is set, generate the top-level kustomization.yaml from it, and hide the real kustomization files
+	// in that directory.
 	isTarget := filepath.Dir(path) == b.Dir
 	generated := isTarget && b.Resources != nil
 	if generated && filepath.Base(path) == konfig.DefaultKustomizationFileName() {
@@ -70,8 +70,8 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	doc := b.firstDocument(path)
 	var k Kustomization
 	if err := k.Unmarshal(text); err != nil {
-		// Never pass the raw text to the library. With keys such as 1 and "1", parsing may succeed on its next attempt, which
-		// would bypass cleaning.
+		// Never give kustomize the uncleaned text, even though it failed to parse here. With YAML keys such as 1 and "1",
+		// parsing is not deterministic, so kustomize's own attempt may succeed.
 		if list := listOfNonKustomizeObjects(b.loadDocuments(path)); list != nil {
 			return list, nil
 		}
@@ -84,9 +84,9 @@ func (b *build) ReadFile(path string) ([]byte, error) {
 	return b.serveKustomization(path, doc, &k, isTarget)
 }
 
-// listOfNonKustomizeObjects returns the documents as a List if none of them belongs to kustomize's API, and nil otherwise. It is
-// for files that are only named like a kustomization. The library accepts a List as a resource, but never as a
-// kustomization.
+// listOfNonKustomizeObjects handles a file that is named like a kustomization but holds other objects. It returns the
+// documents as a v1 List, which kustomize accepts as a resource but never as a kustomization. It returns nil if any
+// document belongs to kustomize's API.
 func listOfNonKustomizeObjects(documents []*document.Document) []byte {
 	var items [][]byte
 	for _, d := range documents {
@@ -101,8 +101,8 @@ func listOfNonKustomizeObjects(documents []*document.Document) []byte {
 	return encodeList(items)
 }
 
-// CleanedAbs implements filesys.FileSystem. It fails for virtual files, because kustomize retries an invalid file as a
-// directory, and a real directory could have the same name.
+// CleanedAbs implements filesys.FileSystem. It fails for in-memory files. If such a file is invalid, kustomize retries
+// its path as a directory, and must not find a real directory of that name.
 func (b *build) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
 	if _, virtual := b.inMemoryFiles[path]; virtual {
 		return "", "", fs.ErrInvalid

@@ -2,7 +2,7 @@
 //
 // The library has no offline mode: it clones and downloads whatever a kustomization refers to. It is therefore given a
 // file system that serves only cleaned copies of the kustomizations. A removed source of objects is replaced by a
-// placeholder object, called a gap, and reported as an UnrenderedSource.
+// placeholder object, and reported as an UnrenderedSource.
 package kustomize
 
 import (
@@ -44,7 +44,7 @@ type Target struct {
 	EditPosition document.Position
 	// Helm renders the helmCharts field. It may be nil.
 	Helm *helm.Renderer
-	// RootDir is the directory that all files must be within when Helm is used, even outside of a git repository.
+	// RootDir limits which files may be read if Dir is not in a git repository. It is set only when Helm is used.
 	RootDir string
 	// Edit modifies the kustomization before rendering, as Flux and Argo CD do. It may be nil.
 	Edit func(*Kustomization)
@@ -134,7 +134,7 @@ func Render(t Target) Result {
 	b := newBuild(t)
 	objects, err := b.run()
 	if err != nil && b.hasSkippedParts {
-		// A patch may target an object from a skipped source, so retry and let patches match nothing.
+		// The error may come from a patch for an object of a skipped source. Retry, and allow patches that match nothing.
 		b = newBuild(t)
 		b.allowUnmatchedPatches = true
 		objects, err = b.run()
@@ -181,7 +181,7 @@ func (b *build) run() (objects resmap.ResMap, err error) {
 	return krusty.MakeKustomizer(options).Run(b, b.Dir)
 }
 
-// collectDocuments converts kustomize's output into b.Documents, and its gap objects into b.Unrendered.
+// collectDocuments converts kustomize's output into b.Documents, and the placeholder objects in it into b.Unrendered.
 func (b *build) collectDocuments(objects resmap.ResMap) error {
 	for _, o := range objects.Resources() {
 		if o.GetKind() == "CustomResourceDefinition" { // CRDs are large and do not affect connections
@@ -189,13 +189,13 @@ func (b *build) collectDocuments(objects resmap.ResMap) error {
 		}
 
 		if o.GetApiVersion() == placeholderAPIVersion {
-			gap := b.sourcesByPlaceholder[o.GetAnnotations()[placeholderAnnotation]]
-			gap.Namespace = o.GetNamespace()
-			b.Unrendered = append(b.Unrendered, gap)
+			skipped := b.sourcesByPlaceholder[o.GetAnnotations()[placeholderAnnotation]]
+			skipped.Namespace = o.GetNamespace()
+			b.Unrendered = append(b.Unrendered, skipped)
 			continue
 		}
 
-		origin, _ := o.GetOrigin() // a patch may have replaced the annotation
+		origin, _ := o.GetOrigin() // ignore the error: a patch may have overwritten the origin annotation
 		if err := o.SetOrigin(nil); err != nil {
 			return err
 		}

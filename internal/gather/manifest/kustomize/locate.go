@@ -17,10 +17,10 @@ import (
 // patch records one document of a patch, and where it is defined.
 type patch struct {
 	*document.Document
-	target              *types.Selector    // nil if the document names its object
-	parentKustomization *document.Document // the kustomization that contains it; nil for a patch file
-	field               string             // its field in that kustomization
-	text                string             // the whole inline patch, as kustomize quotes it
+	target              *types.Selector    // nil if the patch selects its object by its own kind and name
+	parentKustomization *document.Document // the kustomization that contains an inline patch; nil for a patch file
+	field               string             // an inline patch's field in parentKustomization
+	text                string             // the text of an inline patch, as it appears in kustomize's errors
 }
 
 // mayChange reports whether the patch may apply to a rendered object. Names match by substring, because a prefix or
@@ -67,11 +67,12 @@ func (r *fieldLocator) locate(field string) document.Position {
 	if position, found := r.locateInPatches(header, parent, key, value); found {
 		return position
 	}
-	// An env variable may only have been moved within its list by a patch. Its value is then still in the original.
+	// A patch may have only moved an env variable to another list index. The variable's value is then still in the
+	// original document.
 	if position, found := original.FindLine(key, value); found && key == "value" {
 		return position
 	}
-	// The new value was not found, so settle for a patch that has the key.
+	// No patch contains the new value, so fall back to any patch that contains the key.
 	if position, found := r.locateInPatches(header, parent, key); found {
 		return position
 	}
@@ -110,8 +111,8 @@ func (r *fieldLocator) locateGeneratedKey(name, key, value string) document.Posi
 	return document.Position{}
 }
 
-// locateInPatches returns the first line that contains all words in the patches for an object. The patch must also
-// mention the parent key, because keys such as "name" occur in nearly every patch.
+// locateInPatches searches the patches that may apply to object o, and returns the first line that contains all words.
+// The patch must also mention the field's parent key, because a key such as "name" occurs in nearly every patch.
 func (r *fieldLocator) locateInPatches(o document.Header, parent string, words ...string) (document.Position, bool) {
 	for _, p := range r.patches {
 		position, found := p.FindLine(words...)
@@ -138,8 +139,9 @@ func (r *fieldLocator) originalDocument(o document.Header) *document.Document {
 	return best
 }
 
-// closestDocument returns the document of the same kind whose name is the longest substring of the object's name, or
-// nil. Among equal names, it prefers the object's namespace.
+// closestDocument finds the document in files that the rendered object o most likely came from, or nil. kustomize may
+// have added a prefix or suffix to o's name, so it picks the document of o's kind with the longest name contained in
+// o's. On a tie, it prefers o's namespace.
 func (r *fieldLocator) closestDocument(o document.Header, files ...string) (best *document.Document) {
 	for _, file := range files {
 		for _, d := range r.loadDocuments(file) {

@@ -31,20 +31,22 @@ func (c *cleaner) cleanPatches(k *Kustomization) {
 		patches = append(patches, c.cleanPatch(fmt.Sprintf("patches[%d]", i), p)...)
 	}
 
-	// patchesJson6902 run after the kustomization's namespace and prefix are applied, so they become transformers.
+	// kustomize applies patchesJson6902 after the namespace and name prefix. Convert them to transformers, which also run
+	// that late.
 	var transformers []string
 	for i, written := range k.PatchesJson6902 {
 		for _, p := range c.cleanPatch(fmt.Sprintf("patchesJson6902[%d]", i), written) {
 			config, _ := json.Marshal(p) // cannot fail: the value was decoded from JSON
-			// config[1:] drops the opening brace, which splices the patch's fields into the transformer object.
+			// Append the patch's JSON fields to the transformer. config[1:] is the patch without its opening brace.
 			transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 				`{"apiVersion": "builtin", "kind": "PatchTransformer", `+
 					`"metadata": {"name": "json6902-%d"}, %s`, len(transformers), config[1:])))
 		}
 	}
 
-	if len(transformers) > 0 && len(k.Replacements) > 0 { // replacements must still run after them
-		config, _ := json.Marshal(k.Replacements) // cannot fail, as above
+	// replacements must run after these patches, so they become a transformer too
+	if len(transformers) > 0 && len(k.Replacements) > 0 {
+		config, _ := json.Marshal(k.Replacements) // cannot fail: the value was decoded from JSON
 		transformers = append(transformers, c.addVirtualFile(fmt.Appendf(nil,
 			`{"apiVersion": "builtin", "kind": "ReplacementTransformer", `+
 				`"metadata": {"name": "replacements"}, "replacements": %s}`, config)))
@@ -79,7 +81,7 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 	}
 
 	for _, d := range documents {
-		// An unparsable inline patch with YAML aliases may expand without limit, so keep it away from kustomize.
+		// The YAML aliases in an inline patch that fails to parse may expand without limit, so do not pass it to kustomize.
 		if _, problem := d.JSON(); problem != nil && p.Path == "" && hasAlias([]byte(p.Patch)) {
 			c.reportProblem(field, "", problem.Reason, false)
 			return nil
@@ -93,7 +95,7 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 		}
 		c.patches = append(c.patches, record)
 
-		// In lenient mode, give the patch an explicit target: kustomize then accepts that it matches nothing.
+		// kustomize fails if a patch without a target matches no object. With an explicit target, it does not.
 		if h := d.Header(); c.allowUnmatchedPatches && p.Target == nil && h.Kind != "" {
 			value, _ := d.JSON()
 			patches = append(patches, Patch{
@@ -105,10 +107,11 @@ func (c *cleaner) cleanPatch(field string, p Patch) (patches []Patch) {
 		}
 	}
 
-	// If nothing was rewritten, pass p on. Otherwise kustomize will not read the patch file, so record that file here.
-	if len(patches) == 0 {
+	if len(patches) == 0 { // no document was given an explicit target
 		return []Patch{p}
 	}
+
+	// The patches are inline now, so kustomize will not read the patch file. Record the file as read here.
 	if p.Path != "" {
 		c.Files = append(c.Files, resolvePath(c.dir, p.Path))
 	}

@@ -105,7 +105,8 @@ func applicationDeployers(value []byte, origin *deployerFile) (deployers []deplo
 			d.chart = s.newRelease(value, field, "", origin)
 			d.sourceField = field
 		case dir != "" && (!helm.IsChart(dir) || (hasKustomization(dir) && !hasHelmOptions)):
-			// Plain manifests or a kustomization. A kustomization wins over a chart unless the source has Helm options.
+			// The directory has plain manifests or a kustomization. If it is also a chart, it is rendered as a kustomization
+			// unless the source has Helm options.
 			d.dir = dir
 		case dir != "" && s.Plugin == nil: // a local chart
 			d.chart = s.newRelease(value, field, dir, origin)
@@ -151,7 +152,6 @@ func compileGlob(pattern string) *regexp.Regexp {
 	return compiled
 }
 
-// editKustomization applies the source's kustomize overrides to k.
 func (s argoSource) editKustomization(k *kustomize.Kustomization) {
 	overrides := s.Kustomize
 	k.Namespace = cmp.Or(overrides.Namespace, k.Namespace)

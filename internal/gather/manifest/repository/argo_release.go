@@ -10,7 +10,6 @@ import (
 	"minato/internal/gather/manifest/helm"
 )
 
-// argoHelm is the "helm" field of an Argo CD source.
 type argoHelm struct {
 	ReleaseName             string         `json:"releaseName"`
 	Namespace               string         `json:"namespace"`
@@ -48,7 +47,8 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 					continue
 				}
 
-				// The file was not read. If it may exist, its values are just unknown. If it cannot exist, the release fails.
+				// The file was not read. If it may exist, only record that its values are unknown. Otherwise the release fails,
+				// unless ignoreMissingValueFiles is set.
 				switch {
 				case entry == "values.yaml": // Helm reads the chart's default values itself
 				case file == "" || document.IsFile(file) || (entry[0] == '$' && !isLocalValuesSource(application, entry, origin)):
@@ -62,8 +62,8 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 				rel.UnreadValues = append(rel.UnreadValues, "the file for "+p.Name)
 			}
 
-			// application is the JSON with its parameters filled in. Wrap it in a document whose positions point to the source.
-			// In an ApplicationSet, the Application's fields are under spec.template.
+			// Read the inline values from application, in which an ApplicationSet's parameters are already filled in. Positions
+			// must point to the original manifest, where an ApplicationSet has these fields under spec.template.
 			source := rel.Source
 			prefix := ""
 			if source.Header().Kind != "Application" {
@@ -73,7 +73,6 @@ func (s argoSource) newRelease(application []byte, field, chartDir string, origi
 				return source.Locate(prefix + f)
 			})
 
-			// valuesObject takes precedence over values.
 			valuesField := field + ".helm.values"
 			if expanded.Field(valuesField+"Object") != nil {
 				valuesField += "Object"

@@ -57,12 +57,11 @@ type gitGeneratorPath struct {
 	Exclude bool   `json:"exclude"`
 }
 
-// sourceOrDestinationPattern matches template overrides that change an Application's source or destination. minato does
-// not apply overrides, so it cannot tell what such an Application deploys.
+// sourceOrDestinationPattern matches template overrides that change an Application's source or destination.
 var sourceOrDestinationPattern = regexp.MustCompile(`\b(sources?|destination)"?:`)
 
-// applicationSetDeployers returns the deployers of all Applications that can be generated from the files. Each
-// generator that cannot be evaluated yields one deployer without a directory, which is later reported as unrendered.
+// applicationSetDeployers returns a deployer for each source of each Application that an ApplicationSet generates. A
+// generator that minato cannot evaluate yields a deployer without a directory, which is reported as unrendered.
 func applicationSetDeployers(value []byte, origin *deployerFile) (deployers []deployer) {
 	s := document.DecodeLenient[objectWithSpec[argoApplicationSet]](value).Spec
 	for _, generator := range s.Generators {
@@ -116,7 +115,7 @@ func (s argoApplicationSet) runGenerator(generator []byte, origin *deployerFile)
 			}
 		}
 	case g.Git != nil && origin != nil:
-		// Use the first candidate for the repository root in which the patterns match anything.
+		// The repository's root is not certain, so try each candidate until the patterns match something.
 		for _, top := range origin.candidateRepoDirs() {
 			generated = append(s.generateFromDirs(top, g.Git.Directories), s.generateFromFiles(top, g.Git.Files, origin)...)
 			if len(generated) > 0 {
@@ -207,16 +206,18 @@ func globDirs(top string, pattern []string) (dirs []string) {
 
 // generateFromFiles implements the git file generator: one parameter set for each object in the matching files below
 // top.
-func (s argoApplicationSet) generateFromFiles(top string, patterns []gitGeneratorPath, origin *deployerFile) (generated []templateParameters) {
+func (s argoApplicationSet) generateFromFiles(
+	top string, patterns []gitGeneratorPath, origin *deployerFile,
+) (generated []templateParameters) {
 	for _, include := range patterns {
-		// Walk only the directory before the first wildcard. The "x" stands for the rest of the name that path.Dir removes.
+		// Walk only the directory before the first wildcard: "apps" for "apps/web-*". The "x" replaces the wildcard.
 		fixed, _, _ := strings.Cut(include.Path, "*")
 		start := filepath.Join(top, path.Dir(fixed+"x"))
 		pattern := compileGlob(path.Clean(include.Path))
 		if include.Exclude || start != realPath(start) || !document.IsSafeToRead(top, start) {
 			continue
 		}
-		// Walk a whole candidate root only if it is the git root.
+		// Walk all of top only if it is the git root, and not just a guess at the repository's root.
 		if start == top && top != document.GitRoot(origin.file) {
 			continue
 		}
@@ -247,7 +248,6 @@ func (s argoApplicationSet) generateFromFiles(top string, patterns []gitGenerato
 
 var invalidNameChar = regexp.MustCompile(`[^a-z0-9.-]`)
 
-// normalizeName converts name to lower case and replaces characters that are invalid in DNS names with dashes.
 func normalizeName(name string) string {
 	return strings.Trim(invalidNameChar.ReplaceAllString(strings.ToLower(name), "-"), "-.")
 }

@@ -14,9 +14,9 @@ import (
 // chartRelease describes the Helm chart that a deployer installs.
 type chartRelease struct {
 	origin *deployerFile
-	dir    string // the chart's directory, if the deployer itself points to a local chart
-	// configure sets the release's chart and values. It is called late, because they may come from objects that are
-	// deployed after the deployer.
+	dir    string // set if the Application points directly to a local chart directory
+	// configure sets the release's chart and values. It is called just before rendering, because they may come from a
+	// ConfigMap or Flux source that is read after the release.
 	configure func(*helm.Release, *deployment)
 	// patches holds one list of patches per post-renderer. They are applied to Helm's output in order.
 	patches [][]kustomize.Patch
@@ -72,7 +72,6 @@ func (d *deployment) renderCharts(depth int) {
 	}
 }
 
-// postRender applies the patches of one Flux post-renderer to Helm's output.
 func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kustomize.Patch) {
 	if len(patches) == 0 || len(result.Documents) == 0 {
 		return
@@ -89,7 +88,7 @@ func (d *deployment) postRender(result *helm.Result, dep deployer, patches []kus
 	})
 
 	result.Documents = patched.Documents
-	if patched.Failed { // kustomize's message may quote a Secret
+	if patched.Failed { // do not report kustomize's message, which may quote a Secret
 		result.Complete = false
 		result.Problems = append(result.Problems, document.Diagnostic{
 			Position: position,
@@ -108,7 +107,7 @@ func (d *deployment) addValuesFile(rel *helm.Release, top, file string) bool {
 	return found
 }
 
-// addChart queues a local chart that no deployer refers to. file is its Chart.yaml.
+// addChart queues a local chart that no HelmRelease or Application refers to. file is its Chart.yaml.
 func (d *deployment) addChart(file string) {
 	for _, doc := range d.loadDocuments(file) {
 		value, problem := doc.JSON()
@@ -169,8 +168,11 @@ func (r *Root) renderCharts(s *scanner) []*Root {
 		return nil
 	}
 
-	// Render through a deployment whose local cluster is r itself, so that the objects are added to r.
-	d := newDeployment(s, entryPoint{files: []string{r.pendingReleases[0].chart.origin.file}, inputPathIndex: r.inputPathIndex})
+	// Make r the deployment's root for the local cluster, so that the rendered objects are added to r.
+	d := newDeployment(s, entryPoint{
+		files:          []string{r.pendingReleases[0].chart.origin.file},
+		inputPathIndex: r.inputPathIndex,
+	})
 	d.rootsByCluster[""] = r
 	d.pendingReleases = r.pendingReleases
 	r.pendingReleases = nil

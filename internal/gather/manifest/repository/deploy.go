@@ -15,7 +15,8 @@ import (
 	"minato/internal/text/redact"
 )
 
-// maxDeployers limits the deployers per root, in case they keep generating new ones.
+// maxDeployers limits the Kustomizations, Applications and HelmReleases of one root, in case they keep generating new
+// ones.
 const maxDeployers = 10_000
 
 // deployer is an object that tells a controller to deploy more objects, such as a Flux Kustomization, a HelmRelease or
@@ -26,18 +27,21 @@ type deployer struct {
 	dir           string // the local directory that it deploys, if any
 	targetCluster string // target cluster; empty for the cluster that contains the deployer
 
-	// fileFilter selects files by relative path in a directory without a kustomization, as Argo CD does. If it is nil, a
-	// kustomization is generated, as Flux does.
+	// fileFilter is set only for Argo CD. It selects the files to deploy, by relative path, from a directory without a
+	// kustomization.
 	fileFilter        func(path string, isFolder bool) bool
 	editKustomization func(*kustomize.Kustomization)
 	defaultNamespace  string // default for rendered objects without a namespace
 	postBuild         *postBuild
 	chart             *chartRelease // nil unless it deploys a chart
-	sourceField       string        // distinguishes several charts of one Application
+	sourceField       string        // the source's field in an Application, which tells its charts apart
 }
 
-// parseDeployers returns the deployers that a document defines, and whether it is of a deployer kind. If origin is nil,
-// their paths are not resolved.
+// isArgoCD reports whether d deploys a directory as an Argo CD Application does.
+func (d deployer) isArgoCD() bool { return d.fileFilter != nil }
+
+// parseDeployers parses a Flux Kustomization, a Helm release, or an Argo CD Application or ApplicationSet. isDeployer
+// is false for other kinds. If origin is nil, the paths in the document are not resolved.
 func parseDeployers(d *document.Document, origin *deployerFile) (deployers []deployer, isDeployer bool) {
 	if !d.Mentions(".toolkit.fluxcd.io/") && !d.Mentions("argoproj.io/v") && !d.Mentions("helm.cattle.io/") {
 		return nil, false
@@ -71,8 +75,8 @@ type deployerFile struct {
 	file string
 }
 
-// candidateRepoDirs returns the directories that a deployer's paths may be relative to, most likely first. The git root is
-// not the only candidate, because a controller may receive just a subtree as an OCI artifact.
+// candidateRepoDirs returns the directories that a deployer's paths may be relative to, most likely first. The git root
+// is not the only candidate, because a controller may receive just a subtree as an OCI artifact.
 func (p *deployerFile) candidateRepoDirs() (roots []string) {
 	if p == nil {
 		return nil
@@ -86,7 +90,9 @@ func (p *deployerFile) candidateRepoDirs() (roots []string) {
 	// Without git, stay within the working directory and the input paths.
 	isUserDir := func(dir string) bool {
 		return document.IsWithin(p.cwd, dir) ||
-			slices.ContainsFunc(p.paths, func(a inputPath) bool { return a.resolved != "" && document.IsWithin(a.resolved, dir) })
+			slices.ContainsFunc(p.paths, func(a inputPath) bool {
+				return a.resolved != "" && document.IsWithin(a.resolved, dir)
+			})
 	}
 
 	for dir := filepath.Dir(p.file); dir != gitRoot && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
@@ -97,9 +103,9 @@ func (p *deployerFile) candidateRepoDirs() (roots []string) {
 	return roots
 }
 
-// resolveDir returns the local directory that a deployer's path refers to, or "". The files do not say which repository
-// they belong to, so a source counts as local if the path exists here. The path "." exists everywhere, so isLocalSource
-// must confirm it.
+// resolveDir returns the local directory that a deployer's path refers to, or "". The path may belong to another git
+// repository, which the manifests do not reveal, so any path that exists locally is accepted. The exception is ".",
+// which always exists: it is accepted only if isLocalSource returns true.
 func (p *deployerFile) resolveDir(path string, isLocalSource func(top string) bool) string {
 	path = filepath.Clean("./" + path)
 	for _, top := range p.candidateRepoDirs() {
@@ -113,7 +119,7 @@ func (p *deployerFile) resolveDir(path string, isLocalSource func(top string) bo
 	return ""
 }
 
-// deployment renders one entry and, recursively, everything that its deployers deploy.
+// deployment renders one entry point, and recursively all the Kustomizations, Applications and Helm releases in it.
 type deployment struct {
 	*scanner
 	entry           entryPoint
@@ -121,7 +127,7 @@ type deployment struct {
 	visited         map[string]bool
 	deferredSteps   []func()   // work that must wait until all ConfigMaps are known
 	pendingReleases []deployer // Helm releases that are not rendered yet
-	// objectsBeforeSubstitution indexes objects before variable substitution, and deployedObjects after it.
+	// Flux's postBuild variables are not yet substituted in objectsBeforeSubstitution, but are in deployedObjects.
 	objectsBeforeSubstitution, deployedObjects objectIndex
 }
 
@@ -136,7 +142,7 @@ func newDeployment(s *scanner, e entryPoint) *deployment {
 	}
 }
 
-// deployEntry renders an entry and returns one root for each cluster that it deploys to.
+// deployEntry renders an entry point and returns one root for each cluster that it deploys to.
 func deployEntry(s *scanner, e entryPoint) []*Root {
 	d := newDeployment(s, e)
 	files := slices.Clone(e.files)
@@ -145,7 +151,8 @@ func deployEntry(s *scanner, e entryPoint) []*Root {
 			return document.IsWithin(o.dir, file)
 		})
 	}
-	// Start with a file that deploys its own directory, because it may deploy patched versions of the other files.
+	// A Kustomization or Application that deploys its own directory may patch the other files there, so process its file
+	// first.
 	if i := slices.IndexFunc(files, deploysItself); i > 0 {
 		files[0], files[i] = files[i], files[0]
 	}
@@ -165,8 +172,8 @@ func deployEntry(s *scanner, e entryPoint) []*Root {
 	return d.renderPending()
 }
 
-// renderPending runs the deferred work, renders the pending charts and returns the non-empty roots. It loops because a chart
-// may contain more deployers.
+// renderPending runs the deferred steps, renders the pending charts and returns the non-empty roots. It loops because a
+// chart's output may contain further releases or Applications.
 func (d *deployment) renderPending() (roots []*Root) {
 	for depth := 1; len(d.deferredSteps)+len(d.pendingReleases) > 0; depth++ {
 		for ; len(d.deferredSteps) > 0; d.deferredSteps = d.deferredSteps[1:] {
@@ -183,7 +190,6 @@ func (d *deployment) renderPending() (roots []*Root) {
 	return roots
 }
 
-// ensureRoot returns the root for a target cluster, and creates it on first use.
 func (d *deployment) ensureRoot(cluster string) *Root {
 	if d.rootsByCluster[cluster] == nil {
 		first := d.entry.files[0]
@@ -197,13 +203,18 @@ func (d *deployment) ensureRoot(cluster string) *Root {
 		if cluster != "" {
 			name += " for " + redact.URL(cluster)
 		}
-		d.rootsByCluster[cluster] = &Root{Name: name, entryFile: first, targetCluster: cluster, inputPathIndex: d.entry.inputPathIndex}
+		d.rootsByCluster[cluster] = &Root{
+			Name:           name,
+			entryFile:      first,
+			targetCluster:  cluster,
+			inputPathIndex: d.entry.inputPathIndex,
+		}
 	}
 	return d.rootsByCluster[cluster]
 }
 
-// addDocuments adds the documents that parent deploys from file, and follows the deployers among them. parent is the
-// zero value for the entry's own documents.
+// addDocuments adds the documents of a file to the root, and renders the Kustomizations, Applications and Helm releases
+// among them. parent is the object that deploys the file, or the zero value for a file of the entry point.
 func (d *deployment) addDocuments(documents []*document.Document, file string, parent deployer) {
 	root := d.ensureRoot(parent.targetCluster)
 	for _, doc := range documents {
@@ -220,31 +231,32 @@ func (d *deployment) addDocuments(documents []*document.Document, file string, p
 	}
 
 	for _, doc := range documents {
-		// Follow Kustomizations and Applications at once: they may bring the ConfigMaps that other objects take variables
-		// from.
+		// Render Kustomizations and Applications first, because they may deploy ConfigMaps that define the variables of other
+		// objects.
 		if _, isDeployer := parseDeployers(doc, nil); isDeployer && !strings.HasPrefix(doc.Header().Kind, "Helm") {
 			doc, _ = parent.postBuild.substituteVariables(doc, d.objectsBeforeSubstitution)
 			follow(doc)
 			continue
 		}
 
-		// All other objects wait until those ConfigMaps are known.
+		// Defer all other objects until every ConfigMap with variables is known.
 		d.deferredSteps = append(d.deferredSteps, func() {
-			// Skip the entry's own documents if one of its deployers has already deployed them.
+			// Do not add a file of the entry point again if one of its Kustomizations or Applications has deployed that file.
 			if parent.doc == nil && d.deployedBy[file] == d.entry.files[0] {
 				return
 			}
 
 			doc, problems := parent.postBuild.substituteVariables(doc, d.objectsBeforeSubstitution)
 			root.Problems = append(root.Problems, problems...)
-			switch {
-			case follow(doc): // a Helm release, which follow has queued or recorded
-			case parent.fileFilter != nil && d.argoExcludes(doc): // only Argo CD deployers have a fileFilter
-				root.recordExcludedByArgo(doc)
-			default:
-				d.deployedObjects.add(doc)
-				root.Documents = append(root.Documents, doc)
+			if isHelmRelease := follow(doc); isHelmRelease {
+				return
 			}
+			if parent.isArgoCD() && d.argoExcludes(doc) {
+				root.recordExcludedByArgo(doc)
+				return
+			}
+			d.deployedObjects.add(doc)
+			root.Documents = append(root.Documents, doc)
 		})
 	}
 }
@@ -260,7 +272,7 @@ func (d *deployment) followDeployer(next deployer) {
 
 	d.visited[key] = true
 	switch {
-	case len(d.visited) > maxDeployers: // reported once; later calls return above
+	case len(d.visited) > maxDeployers: // this call has exceeded the limit
 		root := d.ensureRoot("")
 		root.Problems = append(root.Problems, document.Diagnostic{
 			Position: next.doc.Locate(""),
@@ -271,8 +283,8 @@ func (d *deployment) followDeployer(next deployer) {
 	case next.dir == "": // a remote source, or a chart without --helm
 		d.ensureRoot(next.targetCluster).recordUnrendered(next)
 	default:
-		// Argo CD (the only deployer with a fileFilter) also deploys Jsonnet files, which minato cannot render.
-		if next.fileFilter != nil && hasJsonnet(next.dir) {
+		// Argo CD also deploys Jsonnet files, which minato cannot render.
+		if next.isArgoCD() && hasJsonnet(next.dir) {
 			d.ensureRoot(next.targetCluster).recordUnrendered(next)
 		}
 		docs := d.renderDir(next)
@@ -292,7 +304,7 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	// Without a kustomization, Flux generates one from the manifests, and Argo CD applies them directly.
 	if !hasKustomization(dep.dir) {
 		target.Resources = d.listManifests(dep)
-		if dep.fileFilter != nil {
+		if dep.isArgoCD() {
 			return d.readArgoManifests(root, target.Resources, dep)
 		}
 	}
@@ -329,7 +341,6 @@ func (d *deployment) renderDir(dep deployer) (docs []*document.Document) {
 	return docs
 }
 
-// readArgoManifests returns the documents of the plain manifests that an Argo CD Application deploys.
 func (d *deployment) readArgoManifests(root *Root, files []string, dep deployer) (docs []*document.Document) {
 	hasSkipMarker := func(doc *document.Document) bool { return doc.Mentions(argoSkipMarker) }
 	for _, file := range files {
@@ -360,7 +371,6 @@ func hasKustomization(dir string) bool {
 	return file != "" && !kustomize.ReadOutline(file).IsOtherKind
 }
 
-// markDeployed records that a file is part of a root.
 func (d *deployment) markDeployed(file string, dep deployer) {
 	d.deployedPaths[file] = true
 	d.deployedPaths[filepath.Dir(file)] = true
@@ -384,41 +394,49 @@ func (d *deployment) markTreeDeployed(dir string, dep deployer) {
 	}
 }
 
-// listManifests lists the manifests that a controller would deploy from a directory without a kustomization. For Flux,
-// a subdirectory with a kustomization is listed in place of its files. Files without objects are skipped, because
-// .sourceignore usually excludes them.
+// listManifests lists the manifests that Flux or Argo CD would deploy from a directory without a kustomization. For
+// Flux, a subdirectory with a kustomization is listed in place of its files.
 func (d *deployment) listManifests(dep deployer) []string {
-	isFlux := dep.fileFilter == nil
-	skipsDir := func(dir, relPath string) bool {
-		return filepath.Base(dir)[0] == '.' || helm.IsChart(dir) || (!isFlux && !dep.fileFilter(relPath, true))
-	}
-	skipsFile := func(file, relPath string) bool {
-		if isFlux {
-			return strings.HasSuffix(file, ".json")
-		}
-		return !dep.fileFilter(relPath, false)
-	}
-
 	manifests := []string{}
 	_ = filepath.WalkDir(dep.dir, func(file string, entry fs.DirEntry, err error) error { // the callback never fails
+		if err != nil || file == dep.dir {
+			return nil
+		}
+
 		relPath := filepath.ToSlash(strings.TrimPrefix(file, dep.dir+string(filepath.Separator)))
-		// An empty case skips the entry.
-		switch {
-		case err != nil || file == dep.dir:
-		case entry.IsDir() && skipsDir(file, relPath):
+		if entry.IsDir() && dep.skipsDir(file, relPath) {
 			return fs.SkipDir
-		case entry.IsDir() && isFlux && hasKustomization(file):
+		}
+		if entry.IsDir() && !dep.isArgoCD() && hasKustomization(file) {
 			if !kustomize.ReadOutline(kustomize.FindFile(file)).IsComponent {
 				manifests = append(manifests, file)
 			}
 			return fs.SkipDir
-		case !HasManifestName(file) || !document.IsFile(file):
-		case kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)):
-		case skipsFile(file, relPath):
-		case slices.ContainsFunc(d.loadDocuments(file), (*document.Document).IsObject):
+		}
+
+		// Leave out files without objects, because .sourceignore usually excludes them.
+		if dep.selectsFile(file, relPath) && slices.ContainsFunc(d.loadDocuments(file), (*document.Document).IsObject) {
 			manifests = append(manifests, file)
 		}
 		return nil
 	})
 	return manifests
+}
+
+func (d deployer) skipsDir(dir, relPath string) bool {
+	isHidden := filepath.Base(dir)[0] == '.'
+	return isHidden || helm.IsChart(dir) || (d.isArgoCD() && !d.fileFilter(relPath, true))
+}
+
+func (d deployer) selectsFile(file, relPath string) bool {
+	if !HasManifestName(file) || !document.IsFile(file) {
+		return false
+	}
+	if kustomize.IsKustomizationFile(file) && hasKustomization(filepath.Dir(file)) {
+		return false
+	}
+	if d.isArgoCD() {
+		return d.fileFilter(relPath, false)
+	}
+	return !strings.HasSuffix(file, ".json")
 }

@@ -62,7 +62,6 @@ func (s fluxSpec) kustomizePatches() (patches []kustomize.Patch) {
 	return patches
 }
 
-// fluxKustomizationDeployer returns the deployer for a Flux Kustomization.
 func fluxKustomizationDeployer(d *document.Document, origin *deployerFile) deployer {
 	spec := decodeSpec[fluxSpec](d)
 	if spec.SourceRef.Kind == "ExternalArtifact" {

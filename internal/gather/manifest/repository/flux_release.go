@@ -92,7 +92,6 @@ func shortenReleaseName(name string) string {
 	return fmt.Sprintf("%.40s-%.6x", name, sha256.Sum256([]byte(name)))
 }
 
-// findChart sets rel.Chart by following the HelmRelease's source reference.
 func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *deployerFile) error {
 	chart := s.Chart.Spec
 	ref := cmp.Or(s.ChartRef, chart.SourceRef)
@@ -131,7 +130,7 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *deploye
 		rel.Chart = helm.Chart{Repository: spec.URL, Name: chart.Chart, Version: chart.Version, PlainHTTP: spec.Insecure}
 		if ref.Kind == "OCIRepository" {
 			rel.Chart.Version = cmp.Or(spec.Ref["digest"], spec.Ref["semver"], spec.Ref["tag"], "latest")
-			rel.Chart.Version = rel.Chart.Version[strings.Index(rel.Chart.Version, "@")+1:] // a tag may pin a digest
+			rel.Chart.Version = rel.Chart.Version[strings.Index(rel.Chart.Version, "@")+1:] // keep only the digest of TAG@DIGEST
 		}
 		// The values files of a remote chart are not read, except values.yaml, which Helm reads itself.
 		rel.UnreadValues = slices.DeleteFunc(chart.ValuesFiles, func(file string) bool { return file == "values.yaml" })
@@ -139,11 +138,11 @@ func (s fluxRelease) findChart(rel *helm.Release, d *deployment, origin *deploye
 	return nil
 }
 
-// assumeLocalSource is an isLocalSource argument for resolveDir that accepts every candidate.
+// assumeLocalSource tells resolveDir to accept the path "." without further checks.
 func assumeLocalSource(string) bool { return true }
 
-// findFluxSource returns the Flux source object that ref points to, or nil. If the deployment lacks it, all files are
-// searched, because the root that deploys the sources may not be part of the input.
+// findFluxSource returns the Flux source that ref points to, such as a HelmRepository, or nil. It prefers deployed
+// objects, but also searches all other files, because the input may lack the Kustomization that deploys the sources.
 func (d *deployment) findFluxSource(ref objectRef, namespace string) *document.Document {
 	if d.fluxSources == nil {
 		d.fluxSources = objectIndex{}
@@ -158,8 +157,8 @@ func (d *deployment) findFluxSource(ref objectRef, namespace string) *document.D
 	return cmp.Or(d.deployedObjects.find(ref, namespace), d.fluxSources.find(ref, namespace))
 }
 
-// addValues adds the HelmRelease's valuesFrom and values to rel. Secrets are never read. A single value from a Secret
-// is replaced by a variable, so that a chart that requires it still renders.
+// addValues adds the HelmRelease's valuesFrom and values to rel. It never reads Secrets. A targetPath value from a
+// Secret becomes a placeholder such as ${VALUE_OF_PASSWORD}, so that a chart that requires the value still renders.
 func (s fluxRelease) addValues(rel *helm.Release, d *deployment) {
 	for _, from := range s.ValuesFrom {
 		source := d.deployedObjects.find(from.objectRef, rel.Source.Namespace())

@@ -112,13 +112,15 @@ func (v *postBuild) substituteVariables(
 		}
 
 		switch {
-		case value != nil && (*value != "" || parts[2] == nil): // a known value; an empty one yields to a default
+		// the value is known; an empty value is used only if there is no default
+		case value != nil && (*value != "" || parts[2] == nil):
 			return []byte(*value)
 		case (defined && value == nil) || !complete || parts[1] == nil:
-			// Keep the text: the value is secret, a missing source may define it, or this is an escaped dollar sign.
+			// Leave the reference as it is. Either its value is secret, or a source that is not in the files may define it, or
+			// it is "$$".
 		case parts[2] != nil: // use the default
 			return parts[3]
-		case len(values) > 0 && undefined[string(written)] == "": // without any variable, Flux replaces nothing
+		case len(values) > 0 && undefined[string(written)] == "": // Flux substitutes nothing if no variable is defined at all
 			undefined[string(written)] = fmt.Sprintf("no source of postBuild defines %s, so Flux leaves it empty or refuses "+
 				"the object", written)
 		}
@@ -139,13 +141,13 @@ func (v *postBuild) substituteVariables(
 	return d.WithContent(value), problems
 }
 
-// findSwappedLetterMatch returns a defined variable that equals name with two adjacent letters swapped, or "". A default value
-// or an unknown source would otherwise hide such a typo. Other small differences are ignored, because they are common
-// between real variables such as NAS_IP and DNS_IP.
+// findSwappedLetterMatch returns a defined variable that equals name with two adjacent letters swapped, such as DOMAIN
+// for DOMIAN, or "". It does not look for other typos, because real variables often differ only slightly, as NAS_IP and
+// DNS_IP do.
 func findSwappedLetterMatch(name string, values map[string]*string) string {
 	for i := 1; i < len(name); i++ {
 		swapped := name[:i-1] + name[i:i+1] + name[i-1:i] + name[i+1:]
-		// The comparison with '9' rules out digits, which sort before letters.
+		// Ignore the swap if name[i] is a digit.
 		if _, defined := values[swapped]; defined && name[i] > '9' {
 			return swapped
 		}
@@ -153,8 +155,8 @@ func findSwappedLetterMatch(name string, values map[string]*string) string {
 	return ""
 }
 
-// connectionFieldPattern matches the kinds and fields that affect connections. Undefined variables elsewhere are
-// usually harmless, because scripts and dashboards have their own.
+// connectionFieldPattern matches the kinds and fields that affect connections. An undefined ${NAME} in any other field
+// is usually harmless, because it belongs to a shell script or a dashboard.
 var connectionFieldPattern = regexp.MustCompile(
 	`(?i)^(Service|Ingress|\w*Route\w*|Gateway|NetworkPolicy|Endpoint\w+|IPAddressPool) |` +
 		`\.(ingress|route|httproute|service|hosts?|hostnames?|ports?|labels|selector)\b`)

@@ -13,8 +13,8 @@ import (
 // andOthersSuffix is appended to the name of a root that consists of several directories or files.
 const andOthersSuffix = " and others"
 
-// addPlainManifests groups the files of an input path that belong to no root. Directories that define the same object
-// differently are alternatives, and go into separate groups.
+// addPlainManifests groups the files of an input path that no kustomization, Flux or Argo CD deploys. If two
+// directories define the same object differently, they go into separate groups.
 func (r *Repository) addPlainManifests(s *scanner, index int) {
 	var groups []*Root
 	for _, dir := range s.paths[index].dirs {
@@ -42,7 +42,7 @@ func (r *Repository) addPlainManifests(s *scanner, index int) {
 		}
 	}
 
-	// A chart may deploy to another cluster, which adds a root.
+	// Render the Helm releases. A release that targets another cluster adds a group for that cluster.
 	for _, g := range groups {
 		groups = append(groups, g.renderCharts(s)...)
 	}
@@ -119,8 +119,8 @@ func isTestDataDir(dir string) bool {
 // looksLikeObject reports whether d looks like a Kubernetes object, even if its apiVersion or kind key is misspelled.
 func looksLikeObject(d *document.Document) bool { return d.IsObject() || d.Mentions("metadata") }
 
-// belongsToKustomization reports whether an unlisted file is probably a patch or a disabled resource of the nearest
-// kustomization.
+// belongsToKustomization reports whether a file that no kustomization lists is probably an unused patch or a disabled
+// resource of the nearest kustomization.
 func (s *scanner) belongsToKustomization(file string) bool {
 	for dir := filepath.Dir(file); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 		if outline, found := s.kustomizationOutlines[kustomize.FindFile(dir)]; found {

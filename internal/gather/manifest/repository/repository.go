@@ -49,7 +49,7 @@ type Repository struct {
 	SkippedFiles []string
 
 	roots          []*Root
-	plainManifests *Root // manifests from input paths without a root; they are added to every cluster
+	plainManifests *Root // from input paths that hold only plain manifests; added to every cluster
 }
 
 // Read scans the input and renders its roots. It returns an error only if an input path is unreadable; errors within
@@ -62,14 +62,14 @@ func Read(in Input) (*Repository, error) {
 
 	r := &Repository{plainManifests: &Root{}}
 	for _, e := range s.findEntries() {
-		// Skip an entry that an earlier one has deployed, unless the user named that kustomization explicitly.
+		// Skip an entry point that an earlier one has deployed, unless the user named that kustomization explicitly.
 		if !s.deployedPaths[e.files[0]] || (e.isKustomization && s.paths[e.inputPathIndex].isKustomization) {
 			r.roots = append(r.roots, deployEntry(s, e)...)
 		}
 	}
 
-	// The entries are only heuristically ordered, so a root may turn out to be deployed by a later one. Drop such a root,
-	// unless the two deploy each other.
+	// The order of the entry points is only a guess, so a later root may turn out to deploy an earlier one. Drop the
+	// earlier root then, unless the two deploy each other.
 	dropDeployed := func() {
 		r.roots = slices.DeleteFunc(r.roots, func(root *Root) bool {
 			parent := s.deployedBy[root.entryFile]
@@ -99,8 +99,9 @@ func Read(in Input) (*Repository, error) {
 	return r, nil
 }
 
-// SeparateClusters returns one cluster per root, so that each root is checked on its own. If all roots come from
-// different input paths and do not conflict, the user has named them together, and they form a single cluster.
+// SeparateClusters returns one cluster per root, so that each root is checked on its own. It returns a single cluster
+// instead if each input path has at most one root and none conflict, because the user then means them to be deployed
+// together.
 func (r *Repository) SeparateClusters() (clusters []*Root) {
 	if !r.hasSeparateRoots() {
 		return []*Root{r.newCluster(r.roots...)}
@@ -129,8 +130,8 @@ func (r *Repository) hasSeparateRoots() bool {
 // at least one cluster.
 func (r *Repository) MergedClusters() (clusters []*Root) {
 	var placed []*Root
-	// Each round builds one cluster, and there is always at least one. Roots without a cluster get the first pick; roots
-	// that were placed earlier fill it up.
+	// Each iteration builds one cluster. It first adds the roots that are in no cluster yet, then every other root that
+	// does not conflict. Without any roots, it still builds one cluster.
 	for remaining := r.roots; len(remaining) > 0 || clusters == nil; {
 		var members, conflicting []*Root
 		combined := &Root{}
@@ -143,7 +144,7 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 			}
 		}
 
-		// members starts with the roots that were placed for the first time.
+		// Add the roots that are in a cluster for the first time. They are at the front of members.
 		placed = append(placed, members[:len(remaining)-len(conflicting)]...)
 		remaining = conflicting
 		clusters = append(clusters, r.newCluster(members...))
@@ -151,7 +152,6 @@ func (r *Repository) MergedClusters() (clusters []*Root) {
 	return clusters
 }
 
-// newCluster merges the given roots and the plain manifests into one Root.
 func (r *Repository) newCluster(roots ...*Root) *Root {
 	cluster := &Root{mergedRoots: roots}
 	var names []string

@@ -14,8 +14,8 @@ import (
 type Root struct {
 	Name      string // empty if there are only plain manifests
 	Documents []*document.Document
-	// SharedDocuments holds objects of other roots that Documents may refer to. They are checked as part of their own
-	// roots.
+	// SharedDocuments holds the Services, Gateways and ReferenceGrants of other roots that this root's Ingresses and
+	// routes may refer to. This root does not check them.
 	SharedDocuments []*document.Document
 	// ExcludedEndpoints holds the Endpoints and EndpointSlices that Argo CD would not deploy.
 	ExcludedEndpoints []*document.Document
@@ -28,8 +28,8 @@ type Root struct {
 	mergedRoots     []*Root    // the roots that were merged into this one
 	pendingReleases []deployer // Helm releases among plain manifests that are not rendered yet
 
-	// contentByConflictKey maps the IDs and source files of the root's Services, workloads and routes to their content. Two roots
-	// conflict if they have different content for the same key.
+	// contentByConflictKey indexes the root's Services, workloads and routes by object ID and by source file. Two roots
+	// conflict if their content differs for the same key.
 	contentByConflictKey map[string][]byte
 	indexedDocumentCount int // number of Documents already indexed in claims
 }
@@ -38,7 +38,7 @@ type Root struct {
 type UnrenderedSource struct {
 	Name              string // such as "HelmRelease shop/db"
 	Namespace         string // target namespace; empty if it is unknown
-	Release           string // a word that the object names probably contain; may be empty
+	Release           string // the Helm release name, which object names probably contain; may be empty
 	Values            []byte // its configuration, as JSON
 	IsRenderableChart bool   // it is a chart that --helm could render
 }
@@ -62,14 +62,12 @@ func (r *Root) addDocuments(origin *deployerFile, documents []*document.Document
 	}
 }
 
-// recordExcludedByArgo records an object that Argo CD does not deploy by default, and warns about it.
 func (r *Root) recordExcludedByArgo(d *document.Document) {
 	r.ExcludedEndpoints = append(r.ExcludedEndpoints, d)
 	r.Problems = append(r.Problems, d.NewWarning(model.NotDeployed, "kind",
 		"Argo CD 3 does not deploy this kind by default; remove it from resource.exclusions in the ConfigMap argocd-cm"))
 }
 
-// recordUnrendered records a deployer whose objects cannot be rendered, and warns about it.
 func (r *Root) recordUnrendered(d deployer) {
 	r.Unrendered = append(r.Unrendered, d.UnrenderedSource)
 	if d.chart != nil {
@@ -94,7 +92,7 @@ func (r *Root) merge(other *Root) {
 // ConflictsWith reports whether two roots are alternatives that cannot be deployed together, such as two overlays of
 // the same base.
 func (r *Root) ConflictsWith(other *Root) bool {
-	// All clusters contain the same plain manifests, so compare only their member roots.
+	// newCluster adds the same plain manifests to every merged root, so compare only the roots that were merged.
 	if r.mergedRoots != nil && other.mergedRoots != nil {
 		return slices.ContainsFunc(r.mergedRoots, func(member *Root) bool {
 			return slices.ContainsFunc(other.mergedRoots, member.ConflictsWith)
@@ -121,7 +119,8 @@ func (r *Root) ConflictsWith(other *Root) bool {
 // conflictKinds lists the kinds, in addition to routes, that decide whether two roots conflict.
 var conflictKinds = []string{"Service", "Ingress", "Gateway", "Deployment", "StatefulSet", "DaemonSet"}
 
-// updateConflictIndex indexes the documents added since the last call, and returns all claims.
+// updateConflictIndex adds the documents that are new since the last call to r.contentByConflictKey, and returns that
+// map.
 func (r *Root) updateConflictIndex() map[string][]byte {
 	if r.contentByConflictKey == nil {
 		r.contentByConflictKey = map[string][]byte{}
@@ -133,8 +132,8 @@ func (r *Root) updateConflictIndex() map[string][]byte {
 		if strings.HasSuffix(h.Kind, "Route") || slices.Contains(conflictKinds, h.Kind) {
 			value, _ := d.JSON()
 			r.contentByConflictKey[objectID(d)] = value
-			// Also claim the source file for the run that rendered it. Two overlays of one base then conflict, even if they
-			// put it into different namespaces.
+			// Also record which kustomize run rendered the source file. This makes two overlays of the same base conflict, even
+			// if they use different namespaces.
 			if file, run := d.Origin(); run != "" {
 				r.contentByConflictKey[h.Kind+" in "+file] = []byte(run)
 			}

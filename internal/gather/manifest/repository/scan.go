@@ -36,15 +36,15 @@ type scanner struct {
 
 	documentsByFile map[string][]*document.Document
 	deployedPaths   map[string]bool   // files that belong to a root, and their directories
-	deployedBy      map[string]string // maps a file to the entry file of the last root that deployed it
+	deployedBy      map[string]string // by file: the entry point that last deployed it
 }
 
 // inputPath is one file, directory or stream of the Input.
 type inputPath struct {
-	// as given by the user, and absolute with symlinks resolved
-	asTyped, resolved string
-	dirs              []directory
-	isKustomization   bool // the user named a kustomization file, so it is a root even if another one includes it
+	asTyped         string // as the user typed it
+	resolved        string // absolute, with symlinks resolved
+	dirs            []directory
+	isKustomization bool // the user named a kustomization file, which is then always rendered on its own
 }
 
 // directory lists the manifest files directly within one directory.
@@ -89,7 +89,6 @@ func newScanner(in Input) (*scanner, error) {
 	return s, nil
 }
 
-// addPath scans one input path, as the user typed it.
 func (s *scanner) addPath(typed string, in Input) error {
 	switch {
 	case typed == "-":
@@ -116,7 +115,6 @@ func (s *scanner) addPath(typed string, in Input) error {
 		return s.addStream(typed, f)
 	}
 
-	// What remains is a regular file. It is stored as a directory with just that file.
 	p := inputPath{asTyped: filepath.Dir(typed), resolved: realPath(filepath.Dir(typed))}
 	file := filepath.Join(p.resolved, filepath.Base(typed))
 	p.dirs = []directory{{path: p.resolved, files: []string{file}}}
@@ -128,8 +126,8 @@ func (s *scanner) addPath(typed string, in Input) error {
 	return s.storeFile(file, typed, text, err)
 }
 
-// addStream reads manifests from stdin or a pipe. Streams are stored under a pseudo path, the only kind of path in the
-// scanner that is not absolute.
+// addStream reads manifests from stdin or a pipe. It stores them under the pseudo path "stream NAME". All other paths
+// in the scanner are absolute.
 func (s *scanner) addStream(name string, r io.Reader) error {
 	file := "stream " + name
 	s.paths = append(s.paths, inputPath{asTyped: name, dirs: []directory{{path: name, files: []string{file}}}})
@@ -165,7 +163,7 @@ func (s *scanner) storeFile(file, name string, text []byte, err error) error {
 
 // realPath returns the absolute form of a path, with symlinks resolved if it exists.
 func realPath(typed string) string {
-	path, _ := filepath.Abs(typed) // without a working directory, the next read fails
+	path, _ := filepath.Abs(typed) // fails only without a working directory, and then reading the path fails too
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		return target
 	}
@@ -201,7 +199,6 @@ func (s *scanner) walkDir(p *inputPath, nonRecursive bool) error {
 	})
 }
 
-// isIgnoredDir reports whether the subdirectory name of parent is hidden, holds npm packages, or is part of a chart.
 func isIgnoredDir(parent, name string) bool {
 	if name[0] == '.' || name == "node_modules" {
 		return true
@@ -240,7 +237,7 @@ func (s *scanner) displayName(file string) string {
 		if p.resolved == "" || err != nil {
 			continue
 		}
-		// The closest input path needs the fewest ".." steps. Distances start at 1, so that 0 means "none found yet".
+		// Choose the input path from which file is reached with the fewest "..". Add 1, because minDistance 0 means unset.
 		distance := 1 + strings.Count(relative, "..")
 		if minDistance == 0 || distance < minDistance {
 			nearest = filepath.Join(p.asTyped, relative)
@@ -282,19 +279,19 @@ func (s *scanner) loadDocuments(file string) []*document.Document {
 	return s.documentsByFile[file]
 }
 
-// entryPoint is a possible starting point of a root: a kustomization, a chart, or the files in one directory that contain
-// deployers.
+// entryPoint is a place from which rendering may start: a kustomization, a chart, or the files of one directory that
+// contain Flux Kustomizations, Argo CD Applications or Helm releases.
 type entryPoint struct {
 	files           []string
 	isKustomization bool
 	isChart         bool // the file is a Chart.yaml
 	isIncluded      bool // another kustomization includes it
 	inputPathIndex  int
-	// entries with a lower rank are processed first
+	// lower values are processed first
 	sortOrder int
 }
 
-// findEntries returns all entries, ordered so that an entry usually comes before the entries that it deploys.
+// findEntries returns all entry points. If one entry point deploys another, it usually comes first.
 func (s *scanner) findEntries() (entries []entryPoint) {
 	included := map[string]bool{}
 	for _, outline := range s.kustomizationOutlines {
@@ -306,8 +303,8 @@ func (s *scanner) findEntries() (entries []entryPoint) {
 	var targets []deployTarget
 	for i, p := range s.paths {
 		for _, dir := range p.dirs {
-			// Each kustomization is an entry. The files with deployers that no kustomization includes form one more per
-			// directory.
+			// Each kustomization is an entry point. The directory's Flux and Argo CD files together form another one, except for
+			// files that a kustomization includes.
 			deployerFiles := entryPoint{inputPathIndex: i}
 			for _, file := range dir.files {
 				outline, hasOutline := s.kustomizationOutlines[file]
@@ -339,8 +336,8 @@ func (s *scanner) findEntries() (entries []entryPoint) {
 	return entries
 }
 
-// sortEntries moves self-deploying entries to the front, and entries that are deployed or included by others to the
-// back.
+// sortEntries moves the entry points that deploy their own directory to the front. It moves those that another entry
+// point deploys or includes to the back.
 func sortEntries(entries []entryPoint, targets []deployTarget) {
 	deploying := map[string]bool{}
 	deployed := map[string]bool{}
@@ -352,11 +349,11 @@ func sortEntries(entries []entryPoint, targets []deployTarget) {
 		}
 	}
 
-	// A lower rank goes first: 0 for a self-deploying entry, and 1 for the others. Each deployed directory that contains
-	// the entry adds 2.
+	// sortOrder starts at 0 for an entry point that deploys its own directory, and at 1 otherwise. It grows by 2 for each
+	// enclosing directory that is deployed from elsewhere.
 	for i, e := range entries {
 		switch {
-		case e.isIncluded: // only becomes a root in a cycle, or if an unused component includes it
+		case e.isIncluded: // last, because the kustomization that includes it usually renders it
 			entries[i].sortOrder = math.MaxInt32 / 2
 		case !deploying[filepath.Dir(e.files[0])]:
 			entries[i].sortOrder = 1
@@ -371,7 +368,7 @@ func sortEntries(entries []entryPoint, targets []deployTarget) {
 	slices.SortStableFunc(entries, func(a, b entryPoint) int { return cmp.Compare(a.sortOrder, b.sortOrder) })
 }
 
-// deployTarget pairs a file that contains a deployer with the directory that it deploys.
+// deployTarget is a directory that Flux or Argo CD deploys, and the file that tells it to.
 type deployTarget struct{ file, dir string }
 
 // deployTargetsIn returns the local directories and charts that the deployers in a file refer to.

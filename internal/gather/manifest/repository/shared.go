@@ -28,7 +28,8 @@ func (r *Repository) shareObjects(clusters []*Root) {
 	for _, root := range r.roots {
 		for _, d := range root.Documents {
 			switch h := d.Header(); {
-			case d.Namespace() == "" || d.Namespace() == "default": // unrelated examples would get mixed up here
+			// never shared, because unrelated examples often all use this namespace
+			case d.Namespace() == "" || d.Namespace() == "default":
 			case h.Kind == "Service" && h.APIVersion == "v1":
 				candidates[d.Namespace()] = append(candidates[d.Namespace()], sharedObject{d, root})
 			case (h.Kind == "Gateway" || h.Kind == "ReferenceGrant") && strings.HasPrefix(h.APIVersion, "gateway."):
@@ -38,7 +39,7 @@ func (r *Repository) shareObjects(clusters []*Root) {
 	}
 
 	for _, c := range clusters {
-		// Collect the keys of candidates that the cluster needs. Routes also need Gateways and ReferenceGrants, under "".
+		// An Ingress needs the Services of its namespace. A route also needs Gateways and ReferenceGrants, whose key is "".
 		var wanted []string
 		for _, d := range c.Documents {
 			if kind := d.Header().Kind; strings.HasSuffix(kind, "Route") {
@@ -54,10 +55,10 @@ func (r *Repository) shareObjects(clusters []*Root) {
 	}
 }
 
-// addSharedObjects adds candidates to SharedDocuments. It skips objects from roots that conflict with r or target another
-// cluster, objects that r defines itself, and objects that different roots define differently.
+// addSharedObjects adds candidates to SharedDocuments. It skips objects from roots that conflict with r or target
+// another cluster, objects that r defines itself, and objects that different roots define differently.
 func (r *Root) addSharedObjects(candidates []sharedObject) {
-	// r is a cluster made from a single root.
+	// SeparateClusters has built r from exactly one root.
 	own := r.mergedRoots[0]
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(o sharedObject) bool {
 		return o.root == own || o.root.targetCluster != own.targetCluster || own.ConflictsWith(o.root)
@@ -80,7 +81,6 @@ func (r *Root) addSharedObjects(candidates []sharedObject) {
 	}
 }
 
-// objectID returns "kind/namespace/name" for a document.
 func objectID(d *document.Document) string {
 	return d.Header().Kind + "/" + d.Namespace() + "/" + d.Header().Metadata.Name
 }
