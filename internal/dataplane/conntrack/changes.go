@@ -13,8 +13,8 @@ import (
 // their endpoint is gone.
 func needsFlowCleanup(p model.Protocol) bool { return p == model.UDP || p == model.SCTP }
 
-// canLeaveStaleFlows reports whether a change of a Service can leave stale UDP or SCTP flows at its remaining
-// frontends.
+// canLeaveStaleFlows reports whether a change to a Service can make UDP or SCTP flows stale. It does not consider
+// removed frontends, which MarkFrontendRemoved covers.
 func canLeaveStaleFlows(change model.ServiceChange) bool {
 	svc := change.New
 	if svc == nil || !svc.Proxied {
@@ -31,15 +31,13 @@ func canLeaveStaleFlows(change model.ServiceChange) bool {
 		if !needsFlowCleanup(f.Protocol) {
 			continue
 		}
-		// An address may have become a frontend. Earlier flows to it were not translated.
+		// If the address has just become a frontend, earlier flows to it have no DNAT and must be deleted.
 		if !slices.Equal(old.ShadowingFrontends, svc.ShadowingFrontends) || !slices.Contains(old.Frontends, f) {
 			return true
 		}
-		// The source ranges now exclude some clients.
 		if excludesClients(old.AllowedSourceRanges(f, nil), svc.AllowedSourceRanges(f, nil)) {
 			return true
 		}
-		// An endpoint was removed, or the first one was added.
 		if !backendsUnchanged && needsEndpointCleanup(servingEndpoints(&old, f), servingEndpoints(svc, f)) {
 			return true
 		}
@@ -47,8 +45,8 @@ func canLeaveStaleFlows(change model.ServiceChange) bool {
 	return false
 }
 
-// sameBackends reports whether two versions of a Service certainly have the same backends. It only compares the
-// pointers to their slices, and reports false for a Service with shares.
+// sameBackends is a quick check that two versions of a Service have the same backends. It compares only the pointers to
+// their EndpointSlices, and always returns false for a Service with weighted backends.
 func sameBackends(a, b *model.Service) bool {
 	return slices.Equal(a.Slices, b.Slices) && len(a.Shares)+len(b.Shares) == 0
 }

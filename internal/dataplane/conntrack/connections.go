@@ -57,8 +57,8 @@ func ListConnections(ns netns.NS, services map[model.ServiceName]*model.Service,
 	})
 }
 
-// portFilteredTable is a Table that asks the kernel only for TCP flows to certain ports. The kernel then scans all flows once
-// for each port, but a scan costs much less than sending every flow to user space.
+// portFilteredTable is a Table that asks the kernel only for TCP flows to certain ports. The kernel then scans all
+// flows once for each port, but a scan costs much less than sending every flow to user space.
 type portFilteredTable struct {
 	*nfnl.Conn
 	ports map[uint16]bool

@@ -63,18 +63,18 @@ type Cleaner struct {
 
 	mu                   sync.Mutex
 	lastSnapshot         *model.Snapshot
-	servicesToClean      map[model.ServiceName]bool // Services whose flows Clean must check
+	servicesToClean      map[model.ServiceName]bool // Services that may have stale flows
 	removedFrontends     map[destination]bool       // frontends that the kernel may no longer have
 	unprogrammedServices map[model.ServiceName]bool // Services that could not be programmed yet
 
 	// The remaining fields are the work queues of Run, each with the signal that wakes its goroutine.
 	lostEndpoints            map[model.ServiceName]lostEndpoints
 	endpointLostSignal       wake.Signal
-	postponedFlows           []nfnl.Flow // stale flows that may be about to get a reply
+	postponedFlows           []nfnl.Flow // stale flows that may still get a reply
 	flowPostponedSignal      wake.Signal
-	newTableLookups          map[nfnl.Family]FrontendLookup // see MarkTableInstalled
+	newTableLookups          map[nfnl.Family]FrontendLookup // nftables tables that were just created
 	newTableSignal           wake.Signal
-	endpointTerminatedAt     map[netip.AddrPort]time.Time // when each terminating TCP endpoint was removed
+	endpointTerminatedAt     map[netip.AddrPort]time.Time // when each TCP endpoint left its slice
 	endpointTerminatedSignal wake.Signal
 }
 
@@ -109,7 +109,7 @@ func New(table Table, ns netns.NS, log *slog.Logger) *Cleaner {
 type flowPolicy struct {
 	endpoints       map[netip.AddrPort]bool // serving endpoints
 	sourceRanges    []netip.Prefix          // client CIDRs that may connect; if empty, all clients may
-	frontendRemoved bool                    // the destination is no longer a frontend; only untranslated flows are valid
+	frontendRemoved bool                    // the frontend is gone, so all flows with DNAT are stale
 }
 
 func (p flowPolicy) keepsFlow(flow nfnl.Flow) bool {
@@ -159,13 +159,14 @@ type ProgrammedState struct {
 	Snapshot     *model.Snapshot
 	Excluded     map[model.ServiceName]bool // Services that another process on the node serves
 	Pending      map[model.ServiceName]bool // Services that could not be programmed
-	FailedClosed map[model.ServiceName]bool // pending Services that drop new connections to enforce their source ranges
+	FailedClosed map[model.ServiceName]bool // unprogrammed Services that drop all new connections instead
 	HasFrontend  func(nftables.Key) bool    // reports whether the kernel has a frontend
 }
 
-// Clean deletes the stale UDP and SCTP flows of the recorded frontends and Services. It skips Services that could not
-// be programmed, because their clients would create the same flows again. The exception is a Service that failed
-// closed, because its excluded clients cannot reconnect.
+// Clean deletes the stale UDP and SCTP flows of the frontends and Services that were marked as changed.
+//
+// It skips a Service that could not be programmed, because the old rules would recreate the same flows. If such a
+// Service now drops all new connections, its flows cannot come back, so it is cleaned too.
 func (c *Cleaner) Clean(state ProgrammedState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -175,12 +176,12 @@ func (c *Cleaner) Clean(state ProgrammedState) {
 	if c.table != nil {
 		succeeded = c.deleteStaleFlows(policies, state.HasFrontend)
 	}
-	// After a failure, the marks stay, so that the next call tries again.
+	// After a failure, keep the list of Services and frontends, so that the next call tries again.
 	if succeeded {
 		c.clearCompletedWork(state.Pending)
 	}
 
-	// The new rules are in place, so Run may now delete the TCP flows to lost endpoints.
+	// The new rules are in place, so Run may now delete the TCP flows to endpoints that vanished without terminating.
 	c.unprogrammedServices = maps.Clone(state.Pending)
 	if len(c.lostEndpoints) > 0 {
 		c.endpointLostSignal.Notify()
@@ -219,8 +220,8 @@ func (c *Cleaner) buildFlowPolicies(state ProgrammedState) map[destination]flowP
 	return policies
 }
 
-// clearCompletedWork forgets the recorded frontends and Services, except for pending Services. It allocates new maps: Go maps
-// never shrink, so ranging over the old ones would stay slow. c.mu must be held.
+// clearCompletedWork empties the lists of frontends and Services to clean, except for the Services in pending. It
+// allocates new maps, because Go maps never shrink and ranging over the old ones would stay slow. c.mu must be held.
 func (c *Cleaner) clearCompletedWork(pending map[model.ServiceName]bool) {
 	stillStale := map[model.ServiceName]bool{}
 	for name := range c.servicesToClean {
@@ -252,7 +253,7 @@ func (c *Cleaner) deleteStaleFlows(policies map[destination]flowPolicy, hasFront
 			c.postponeDeletion(flow)
 			return false
 		case hasDNAT(&flow) && isDNSFlow(flow) && !policy.frontendRemoved && !policy.endpoints[flow.ReplySrc]:
-			// A resolver may be waiting for a second reply from the removed endpoint. deleteDNSFlows decides.
+			// A resolver may send two queries from one port, and still wait for the second reply. Check these flows below.
 			dnsFlows = append(dnsFlows, flow)
 			return false
 		}

@@ -13,9 +13,10 @@ import (
 
 func isDNSFlow(f nfnl.Flow) bool { return f.Protocol == uint8(model.UDP) && f.Dst.Port() == 53 }
 
-// deleteDNSFlows deletes stale DNS flows that have seen a reply, but postpones those that were just used. A busy
-// resolver reuses its ports, and a lost reply costs it five seconds. Each flow is read again first, because the listing
-// gets out of date while thousands of flows are deleted. c.mu must be held.
+// deleteDNSFlows deletes stale DNS flows, but postpones those that were just used. A busy resolver reuses its ports, so
+// it may be waiting for another reply, and losing that reply costs it five seconds.
+//
+// Each flow is read again first, because the listing gets out of date while thousands are deleted. c.mu must be held.
 func (c *Cleaner) deleteDNSFlows(flows []nfnl.Flow) (err error) {
 	if len(flows) == 0 {
 		return nil
@@ -26,7 +27,8 @@ func (c *Cleaner) deleteDNSFlows(flows []nfnl.Flow) (err error) {
 		c.readTimeout("udp_timeout_stream", 2*time.Minute),
 	}
 	for _, flow := range flows {
-		current, _ := c.table.FlowOfReply(flow.Protocol, flow.ReplySrc, flow.ReplyDst) // the TTL is 0 after an error
+		// after an error the TTL is 0, so delete now
+		current, _ := c.table.FlowOfReply(flow.Protocol, flow.ReplySrc, flow.ReplyDst)
 		if wasJustUsed(current.TTL, timeouts) {
 			c.postponeDeletion(flow)
 			continue

@@ -21,8 +21,8 @@ type destination struct {
 // hasDNAT reports whether the destination of a flow was translated.
 func hasDNAT(flow *nfnl.Flow) bool { return flow.ReplySrc != flow.Dst }
 
-// frontendDestinations returns the destinations to which clients of a frontend send. The unspecified address means all
-// addresses of the machine.
+// frontendDestinations returns the addresses and ports at which clients reach a frontend. The address 0.0.0.0 or ::
+// stands for all addresses of the machine.
 func frontendDestinations(svc *model.Service, f model.Frontend, node *model.Node) []destination {
 	var destinations []destination
 	for _, addr := range nftables.FrontendAddrs(svc, f, node) {
@@ -64,7 +64,7 @@ func findFlows[V any](ns netns.NS, table Table, destinations map[destination]V, 
 	}
 
 	localAddrs := localAddrCache{ns: ns, isLocalByAddr: map[netip.Addr]bool{}}
-	shadowed := map[nftables.Key]bool{} // results of hasFrontend, which may take a lock
+	shadowed := map[nftables.Key]bool{} // caches hasFrontend, which may take a lock
 	var errs []error
 	for l := range listings {
 		err := table.Flows(l.family, uint8(l.protocol), func(flow nfnl.Flow) {

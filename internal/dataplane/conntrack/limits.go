@@ -53,7 +53,7 @@ func countOnlineCPUs() int {
 	return max(len(online), runtime.NumCPU())
 }
 
-// maxEntries returns the value for nf_conntrack_max, or 0 to leave it unchanged. The defaults must have been applied.
+// maxEntries returns the value for nf_conntrack_max, or 0 to leave it unchanged. l must come from WithDefaults.
 func (l Limits) maxEntries(cpus int) int {
 	const maxScaledEntries = 1 << 20
 
@@ -76,7 +76,7 @@ func (l Limits) writeSysctls(dir string, cpus int, log *slog.Logger) {
 		return n
 	}
 
-	// set reports whether the sysctl has the value afterwards. It does nothing for the value 0.
+	// set writes a sysctl and reports whether it now has the value. A value of 0 means "leave unchanged".
 	set := func(name string, value int) bool {
 		if value == 0 {
 			return false
@@ -95,8 +95,8 @@ func (l Limits) writeSysctls(dir string, cpus int, log *slog.Logger) {
 	isSizeExplicit := l.MaxPerCore != nil || l.Min != nil
 	l = l.WithDefaults(defaultLimits())
 
-	// Write the maximum if it was configured explicitly. A default must not lower a value that the administrator has
-	// raised. The hash table grows along with the maximum.
+	// Always write a configured nf_conntrack_max. Write the default only if it is higher than the current value, which the
+	// administrator may have raised. Then grow the hash table to match.
 	const entriesPerBucket = 4
 	entries := l.maxEntries(cpus)
 	if isSizeExplicit || get("max") < entries {

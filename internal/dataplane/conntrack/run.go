@@ -10,9 +10,9 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// Run deletes flows in the background until ctx is canceled: those that Clean has postponed, and stale TCP flows. Clean
-// does not search for TCP flows itself, because a listing takes the kernel milliseconds even if it finds nothing. Run
-// uses the given table instead of the Cleaner's own, so that Clean does not have to wait for it.
+// Run deletes stale TCP flows, and the flows that Clean has postponed, until ctx is canceled. This happens in the
+// background because listing flows takes milliseconds even if it finds nothing. table should be a separate connection,
+// so that Run does not block Clean.
 func (c *Cleaner) Run(ctx context.Context, table Table) {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.runPostponedDeletions(ctx, table) })
@@ -27,12 +27,12 @@ const (
 	searchDelay = 100 * time.Millisecond
 	// minSearchInterval is the shortest pause between two searches.
 	minSearchInterval = time.Second
-	// searchPauseFactor makes the pause after a search at least this many times as long as the search.
+	// searchPauseFactor limits the CPU time spent on listing flows: a search of 10 ms is followed by a pause of 3 s.
 	searchPauseFactor = 300
 )
 
-// runThrottledSearch waits for signal, and then calls search with the endpoints that take returns, until ctx is
-// canceled. It pauses after each search, because a rollout removes endpoints all the time.
+// runThrottledSearch runs until ctx is canceled. On each signal, it gets the queued endpoints from take and passes them
+// to search. It pauses between searches, because a rollout removes endpoints all the time.
 func runThrottledSearch[M ~map[K]V, K comparable, V any](
 	ctx context.Context, signal wake.Signal, take func() M, search func(M),
 ) {

@@ -16,13 +16,14 @@ import (
 // minQuietTime is how long a flow to a terminated endpoint must go without packets before it counts as dead.
 const minQuietTime = time.Second
 
-// hasMissedRST reports whether a flow has unacknowledged data, but has seen no retransmission for minQuietTime. That is
-// how a flow looks after conntrack has ignored its reset. timeout is the result of unacknowledgedTimeout.
+// hasMissedRST reports whether a TCP connection was probably reset without conntrack noticing. Such a flow has
+// unacknowledged data, but no retransmission for minQuietTime. timeout must come from unacknowledgedTimeout.
 func hasMissedRST(flow nfnl.Flow, timeout time.Duration) bool {
 	return flow.State == nfnl.Established && flow.Unacknowledged && flow.TTL < timeout-minQuietTime
 }
 
-// unacknowledgedTimeout returns the lowest TTL that a flow with unacknowledged data can have right after a packet.
+// unacknowledgedTimeout returns the conntrack timeout of a TCP flow with unacknowledged data. The kernel applies one of
+// three sysctls, so this is the lowest of them.
 func (c *Cleaner) unacknowledgedTimeout() time.Duration {
 	timeout := 5 * time.Minute // the kernel's default
 	for _, state := range []string{"unacknowledged", "max_retrans", "established"} {
@@ -93,17 +94,19 @@ func (c *Cleaner) takeTerminatedEndpoints() map[netip.AddrPort]bool {
 	return due
 }
 
-// runTerminatedEndpointCleanup deletes the dead flows of terminated endpoints until ctx is canceled. It is throttled separately
-// from runLostEndpointCleanup, so that rollouts do not delay the cleanup after a node has died.
+// runTerminatedEndpointCleanup deletes the dead flows of terminated endpoints until ctx is canceled. It is throttled
+// separately from runLostEndpointCleanup, so that rollouts do not delay the cleanup after a node has died.
 func (c *Cleaner) runTerminatedEndpointCleanup(ctx context.Context, table Table) {
-	runThrottledSearch(ctx, c.endpointTerminatedSignal, c.takeTerminatedEndpoints, func(endpoints map[netip.AddrPort]bool) {
-		if err := c.deleteFlowsWithMissedRST(table, endpoints); err != nil {
-			c.log.Warn("a client that uses a port again may get no answer", "error", err)
-		}
-	})
+	runThrottledSearch(ctx, c.endpointTerminatedSignal, c.takeTerminatedEndpoints,
+		func(endpoints map[netip.AddrPort]bool) {
+			if err := c.deleteFlowsWithMissedRST(table, endpoints); err != nil {
+				c.log.Warn("a client that uses a port again may get no answer", "error", err)
+			}
+		})
 }
 
-// deleteFlowsWithMissedRST deletes the TCP flows to endpoints whose reset conntrack has missed.
+// deleteFlowsWithMissedRST deletes the TCP flows to endpoints that conntrack still considers established, although they
+// were reset.
 func (c *Cleaner) deleteFlowsWithMissedRST(table Table, endpoints map[netip.AddrPort]bool) error {
 	timeout := c.unacknowledgedTimeout()
 	families := map[nfnl.Family]bool{}

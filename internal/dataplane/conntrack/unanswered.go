@@ -37,7 +37,6 @@ func (c *Cleaner) recordLostEndpoints(change model.ServiceChange, node *model.No
 		}
 
 		vanished, present := diffEndpoints(change.Old, change.New, f)
-		// There is nothing to record, and nothing to forget.
 		if len(vanished) == 0 && len(lost) == 0 {
 			continue
 		}
@@ -99,8 +98,8 @@ func diffEndpoints(
 	return vanished, present
 }
 
-// takeLostEndpoints dequeues the lost endpoints of all programmed Services. Pending Services stay queued, because their
-// clients would create the same flows again.
+// takeLostEndpoints dequeues the endpoints that vanished without terminating. It leaves those of Services that could
+// not be programmed, because the old rules would recreate the same flows.
 func (c *Cleaner) takeLostEndpoints() lostEndpoints {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -147,9 +146,10 @@ func (c *Cleaner) runPostponedDeletions(ctx context.Context, table Table) {
 	}
 }
 
-// runLostEndpointCleanup deletes the TCP flows whose SYN went to a lost endpoint and was never answered, until ctx is canceled.
+// runLostEndpointCleanup deletes the TCP flows whose SYN went to a lost endpoint and was never answered, until ctx is
+// canceled.
 func (c *Cleaner) runLostEndpointCleanup(ctx context.Context, table Table) {
-	// Frontends that shadow a NodePort do not matter here, because the endpoint shows which Service a flow belongs to.
+	// There is no need to tell a NodePort from another frontend on the same port: any flow to a lost endpoint is stale.
 	noFrontend := func(nftables.Key) bool { return false }
 	isStale := func(endpoints map[netip.AddrPort]bool, flow nfnl.Flow) bool {
 		return flow.State == nfnl.SYNSent && endpoints[flow.ReplySrc]

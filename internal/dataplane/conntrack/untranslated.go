@@ -14,14 +14,15 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// FrontendLookup reports whether an nftables table has a frontend, and returns its endpoints if it masquerades.
+// FrontendLookup reports whether a frontend exists in nftables. If the frontend masquerades its connections, it also
+// returns the frontend's endpoints.
 type FrontendLookup func(nftables.Key) (masqueraded []netip.AddrPort, ok bool)
 
-// MarkTableInstalled schedules the deletion of untranslated TCP flows, once a new nftables table has all Services. A
-// table is new after a boot, after a flush of the ruleset, or when it replaces that of another version.
+// MarkTableInstalled schedules the deletion of TCP flows that missed NAT. Call it once a new nftables table has all
+// Services: after a boot, a flush of the ruleset, or an upgrade that replaced the table.
 //
-// A flow lacks NAT if it is older than the table, or if its first packet met parts of both the old and the new table.
-// For two minutes, such a flow would break every connection from the same port.
+// A flow misses NAT if it began before the table existed, or while the table was being replaced. For two minutes, such
+// a flow would break every connection from the same source port.
 func (c *Cleaner) MarkTableInstalled(family nfnl.Family, lookup FrontendLookup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -45,7 +46,7 @@ func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, table Table) {
 		case <-c.newTableSignal:
 		}
 
-		// Wait for packets that have already passed the netfilter hook.
+		// Give packets that passed the old rules time to create their conntrack entries.
 		if err := wake.Sleep(ctx, searchDelay); err != nil {
 			return
 		}
@@ -53,7 +54,8 @@ func (c *Cleaner) runUntranslatedCleanup(ctx context.Context, table Table) {
 	}
 }
 
-// deletePendingUntranslatedFlows dequeues the IP families that have a new nftables table, and deletes their untranslated flows.
+// deletePendingUntranslatedFlows dequeues the IP families that have a new nftables table, and deletes their
+// untranslated flows.
 func (c *Cleaner) deletePendingUntranslatedFlows(table Table) {
 	c.mu.Lock()
 	newTables := c.newTableLookups
@@ -79,12 +81,13 @@ func (c *Cleaner) deleteUntranslatedFlows(table Table, family nfnl.Family, looku
 
 	var stale []nfnl.Flow
 	for dst, flows := range unansweredByDst {
-		// A flow does not show whether its client is a pod, so look up the frontend for pods. If that one masquerades, so
-		// does the frontend for all other clients.
+		// Pods and outside clients have separate frontends, and a flow does not show which one it used. Look up the one for
+		// pods: if it masquerades, the other one does too.
 		key := nftables.Key{Scope: model.Inside, Addr: dst.Addr(), Protocol: model.TCP, Port: dst.Port()}
 		masqueraded, isFrontend := lookup(key)
 		if !isFrontend {
-			// It may be a NodePort. Only SNAT can be missing there, because without DNAT the node would have refused the SYN.
+			// The destination may be a NodePort. An unanswered flow to it can only lack SNAT: without DNAT, the node itself
+			// would have answered the SYN with a reset.
 			masqueraded, _ = lookup(key.WithUnspecifiedAddr())
 		}
 

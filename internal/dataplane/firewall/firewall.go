@@ -57,9 +57,9 @@ func acceptChains(healthCheckPorts []uint16) []acceptChain {
 	return []acceptChain{input, forward}
 }
 
-// jumpPosition returns the index at which to insert our jump into a built-in chain, given the jump target of each of
-// its rules. Our jump comes as early as possible, but after the NetworkPolicy engines, which must see a connection
-// before it is accepted.
+// jumpPosition returns where to insert the jump to our chain in a built-in chain. targets holds the jump target of each
+// existing rule. Our jump comes right after those of NetworkPolicy engines, which must see a connection before we
+// accept it.
 func jumpPosition(targets []string) int {
 	position := 0
 	for i, target := range targets {
@@ -85,8 +85,8 @@ type Reconciler struct {
 	lastError         string // the last error that was logged, to avoid repeating it
 }
 
-// New returns a Reconciler. It writes to nf_tables through commit, which the data path provides so that it does not
-// mistake these changes for those of another process.
+// New returns a Reconciler that writes to nftables through commit. That function belongs to the code that programs
+// Services, which would otherwise mistake these writes for changes by another process.
 func New(ns netns.NS, commit func(*nfnl.Batch) error, log *slog.Logger) (*Reconciler, error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -143,10 +143,9 @@ func (r *Reconciler) Publish(_ context.Context, next *model.Snapshot, _ func(mod
 }
 
 const (
-	// checkPauseFactor makes the pause after a check of iptables this many times as long as the check, which limits
-	// checks to about 1% of the time.
+	// checkPauseFactor limits checks of iptables to about 1% of the time: a check of 50 ms is followed by a pause of 5 s.
 	checkPauseFactor = 100
-	// minCheckInterval and maxCheckInterval bound that pause. The maximum is the interval that kube-proxy uses.
+	// minCheckInterval and maxCheckInterval bound the pause between two checks. kube-proxy checks at the maximum interval.
 	minCheckInterval = time.Second
 	maxCheckInterval = 30 * time.Second
 )

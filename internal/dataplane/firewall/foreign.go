@@ -40,7 +40,6 @@ func ListBlockingChains(ns netns.NS) ([]string, error) {
 	return names, nil
 }
 
-// listBlockingChainsInTable implements ListBlockingChains for one table.
 func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.Table) ([]string, error) {
 	chains, err := conn.Chains(family, table.Name)
 	if err != nil {
@@ -49,7 +48,7 @@ func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.T
 
 	var names []string
 	for _, chain := range chains {
-		// Only active base chains at the forward hook matter. The agent adds its own rules to the one of iptables.
+		// Check only active base chains on the forward hook. Skip iptables' FORWARD chain, where minato adds its own rules.
 		isForwardHook := chain.Type != "" && chain.Hook == nfnl.Forward
 		isIPTables := family != unix.NFPROTO_INET && table.Name == filterTable && chain.Name == "FORWARD"
 		if !isForwardHook || isIPTables || table.Dormant {
@@ -61,7 +60,7 @@ func listBlockingChainsInTable(conn *nfnl.Conn, family nfnl.Family, table nfnl.T
 			return nil, err
 		}
 		dropsByDefault := chain.PolicyDrop || slices.ContainsFunc(rules, dropsEverything)
-		// A rule about the conntrack status is assumed to accept NATed connections.
+		// Assume that a chain that tests "ct status" accepts NATed connections.
 		if dropsByDefault && !slices.ContainsFunc(rules, matchesConntrackStatus) {
 			names = append(names, fmt.Sprint(family, " ", table.Name, " ", chain.Name))
 		}
@@ -77,7 +76,7 @@ func dropsEverything(rule nfnl.Rule) bool {
 		case "immediate":
 			_, verdict := nfnl.DecodeData(nfnl.Attr(e.Data, unix.NFTA_IMMEDIATE_DATA))
 			return verdict != nil && verdict.Code == nfnl.Drop
-		default: // any expression other than reject is taken for a condition
+		default: // any other expression is a reject, or else is assumed to be a condition
 			return e.Name == "reject"
 		}
 	}

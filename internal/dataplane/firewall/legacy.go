@@ -16,7 +16,7 @@ func ensureLegacyChains(table *xtables.Table, chains []acceptChain) (changed boo
 			continue
 		}
 		if !table.HasDropPolicy(parent) && len(parent.Rules) == 0 {
-			continue // it cannot drop anything
+			continue // an empty chain with policy ACCEPT blocks nothing
 		}
 
 		chain := table.AddChain(want.name)

@@ -52,7 +52,7 @@ func (n nftFilter) ensureChain(b *nfnl.Batch, family nfnl.Family, want acceptCha
 		return err
 	}
 	if !parent.PolicyDrop && len(parentRules) == 0 {
-		return nil // it cannot drop anything
+		return nil // an empty chain with policy ACCEPT blocks nothing
 	}
 
 	currentRules, err := n.Rules(family, filterTable, want.name)
@@ -108,8 +108,8 @@ func writeChain(b *nfnl.Batch, family nfnl.Family, chain acceptChain) {
 	}
 }
 
-// ruleHasMatch reports whether a rule contains an xtables match. iptables-restore may rewrite the match as native
-// nftables expressions. The rule is then not recognized, and is replaced once more.
+// ruleHasMatch reports whether a rule contains an xtables match. If iptables-restore has converted the match to native
+// nftables expressions, it returns false, and the rule is simply written again.
 func ruleHasMatch(rule nfnl.Rule, match xtables.Match) bool {
 	return slices.ContainsFunc(rule.Exprs, func(e nfnl.Expr) bool {
 		if e.Name != "match" {

@@ -75,7 +75,6 @@ var kubeProxyChains = map[string][]string{
 	"mangle": {"KUBE-PROXY-CANARY"},
 }
 
-// isKubeProxyChain reports whether a chain of this table belongs to kube-proxy.
 func (t *iptablesTable) isKubeProxyChain(chain string) bool {
 	return slices.ContainsFunc(kubeProxyChains[t.name], func(name string) bool {
 		isPrefix := strings.HasSuffix(name, "-")
@@ -90,7 +89,7 @@ func (t *iptablesTable) hasServices() bool {
 
 // hasLeftovers reports whether a cleanup would remove anything from the table.
 func (t *iptablesTable) hasLeftovers() (found bool, err error) {
-	// A table with Services may have too many rules to read them every minute.
+	// Return early without reading the rules. This check runs every minute, and a table with Services may be huge.
 	if t.hasServices() {
 		return true, nil
 	}

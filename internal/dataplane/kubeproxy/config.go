@@ -71,17 +71,17 @@ func ParseConfig(text string) (Config, error) {
 		cfg.Proxy.RefuseExternalIPs = new(true)
 	}
 
-	// Reading a setting consumes it, so only the unsupported ones are left.
 	r.listUnreadAsIgnored(mode)
 	cfg.Ignored = r.ignored
 	return cfg, nil
 }
 
-// localhostNodePortsGate is the feature gate that lets kube-proxy's nftables mode serve NodePorts on loopback addresses.
+// localhostNodePortsGate is the feature gate that lets kube-proxy's nftables mode serve NodePorts on loopback
+// addresses.
 const localhostNodePortsGate = "KubeProxyNFTablesLocalhostNodePorts"
 
-// AddVersionDefaults writes the defaults of a Kubernetes version into a configuration, so that a stored copy has them
-// too. It returns an invalid configuration unchanged, for ParseConfig to report.
+// AddVersionDefaults makes the defaults of a Kubernetes version explicit in a kube-proxy configuration, so that they
+// still apply to a saved copy. An invalid configuration is returned unchanged.
 func AddVersionDefaults(text, kubernetesVersion string) string {
 	if kubernetesVersion == "" || version.IsOlder(kubernetesVersion, "1.38") {
 		return text
@@ -139,11 +139,11 @@ func (r *configReader) readProxySettings(mode string) model.KubeProxySettings {
 		settings.DetectLocal = model.LocalByClusterCIDR
 	}
 
-	// Serve NodePorts only at the node's primary addresses if the setting is invalid, or if that is the mode's default.
-	// parseSetting reports an invalid value only by appending to r.ignored.
+	// Limit NodePorts to the node's primary addresses if nodePortAddresses is invalid, or is unset in nftables mode.
+	// parseSetting signals an invalid value by appending to r.ignored.
 	ignoredBefore := len(r.ignored)
 	settings.NodePorts = parseSetting(r, "nodePortAddresses", model.ParseNodePortAddresses)
-	isInvalid := len(r.ignored) > ignoredBefore // a mistyped restriction must not open all addresses
+	isInvalid := len(r.ignored) > ignoredBefore // a typo must not expose NodePorts on all addresses
 	isNFTablesDefault := mode == "nftables" && len(settings.NodePorts.Ranges) == 0
 	if isInvalid || isNFTablesDefault {
 		settings.NodePorts.Primary = true
@@ -163,8 +163,8 @@ func (r *configReader) readConntrackLimits() conntrack.Limits {
 	}
 }
 
-// readLocalhostNodePorts reports whether kube-proxy would serve NodePorts on loopback addresses. It reads the settings
-// of both modes, so that neither is listed as unsupported.
+// readLocalhostNodePorts reports whether kube-proxy would serve NodePorts on loopback addresses. It always reads both
+// the iptables and the nftables setting, because an unread setting is reported as unsupported.
 func (r *configReader) readLocalhostNodePorts(mode string, proxy model.KubeProxySettings) bool {
 	nftablesGate := readSetting[*bool](r, "featureGates."+localhostNodePortsGate)
 	iptablesSetting := readSetting[*bool](r, "iptables.localhostNodePorts")
@@ -178,7 +178,8 @@ func (r *configReader) readLocalhostNodePorts(mode string, proxy model.KubeProxy
 	return false
 }
 
-// listUnreadAsIgnored lists each setting that was not read as ignored, if it would have changed kube-proxy's behavior.
+// listUnreadAsIgnored reports the settings that minato does not support, which are those that nothing has read. It
+// skips settings that would not have changed kube-proxy's behavior.
 func (r *configReader) listUnreadAsIgnored(mode string) {
 	for _, key := range slices.Sorted(maps.Keys(r.unreadSettings)) {
 		value := string(r.unreadSettings[key])
@@ -256,7 +257,6 @@ func parsePrefixList(list string) ([]netip.Prefix, error) {
 	return prefixes, nil
 }
 
-// splitList splits a list at commas and spaces.
 func splitList(list string) []string {
 	return strings.Fields(strings.ReplaceAll(list, ",", " "))
 }
@@ -275,8 +275,8 @@ func parseMetricsAddr(s string) (netip.Addr, error) {
 	return addrPort.Addr(), nil
 }
 
-// unsupportedSettingDefaults holds kube-proxy's non-zero defaults for the settings that minato does not support. Equivalent values
-// are separated by spaces.
+// unsupportedSettingDefaults holds kube-proxy's non-zero defaults for the settings that minato does not support.
+// Equivalent values are separated by spaces.
 var unsupportedSettingDefaults = map[string]string{
 	"bindAddress":                  "0.0.0.0 ::",
 	"healthzBindAddress":           "0.0.0.0 0.0.0.0:10256 :: [::]:10256",
@@ -302,7 +302,8 @@ var irrelevantKeys = []string{
 	"resourceContainer", "conntrack.max",
 }
 
-// settingHasEffect reports whether a setting that minato does not support would change kube-proxy's behavior in this mode.
+// settingHasEffect reports whether a setting that minato does not support would change kube-proxy's behavior in this
+// mode.
 func settingHasEffect(mode, key, value string) bool {
 	section, _, _ := strings.Cut(key, ".")
 	if slices.Contains(irrelevantKeys, key) || slices.Contains(irrelevantKeys, section) {

@@ -89,7 +89,7 @@ func ConfigFromFlags(flags map[string]string) string {
 	}
 
 	for name, value := range flags {
-		isShort := len(name) <= 3 // -v, or a flag of the shell that starts kube-proxy
+		isShort := len(name) <= 3 // skip -v, and shell flags such as the -c of "sh -c"
 		if isShort || slices.Contains(irrelevantFlags, name) {
 			continue
 		}
@@ -110,7 +110,6 @@ func ConfigFromFlags(flags map[string]string) string {
 		}
 	}
 
-	// Nest the other sections in the top-level object.
 	for name, section := range sections {
 		if name != topLevel {
 			sections[topLevel][name] = encodeJSON(section)
@@ -153,7 +152,7 @@ func ConfigFromNodeArgs(args []string) string {
 		"--conntrack-tcp-timeout-established=0s",
 		"--conntrack-tcp-timeout-close-wait=0s",
 	}
-	clusterCIDR := strings.Join(FlagValues(args, "cluster-cidr"), ",") // only server nodes publish it
+	clusterCIDR := strings.Join(FlagValues(args, "cluster-cidr"), ",") // only k3s and RKE2 server nodes have this flag
 	if clusterCIDR != "" {
 		proxyArgs = append(proxyArgs, "--cluster-cidr="+clusterCIDR)
 	}

@@ -93,7 +93,6 @@ func doInNamespace(ns netns.NS, f func(*nfnl.Conn) error) error {
 	return ns.Do(func() error { return f(conn) })
 }
 
-// cleanup holds the state of one call of Cleanup.
 type cleanup struct {
 	out       io.Writer
 	hasOutput bool // at least one line was written to out

@@ -16,8 +16,9 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// DetectRunning returns the evidence that kube-proxy is running in a network namespace, or an empty string if there is
-// none. It misses kube-proxy if minato-agent has taken its ports and the caller's container hides the node's processes.
+// DetectRunning returns a description of how kube-proxy was found running in a network namespace, or "" if it was not.
+// It looks for kube-proxy's ports and for its process. Both can be hidden: minato-agent may hold the ports, and a
+// container may not see the node's processes.
 func DetectRunning(ctx context.Context, ns netns.NS) (evidence string) {
 	if port := findKubeProxyPort(ctx, ns); port != 0 {
 		return fmt.Sprintf("it answers at port %d", port)
@@ -50,7 +51,7 @@ func findKubeProxyPort(ctx context.Context, ns netns.NS) uint16 {
 		return 0
 	}
 
-	// The metrics port gave no answer, so try the health port. Newer agents have /readyz there, and kube-proxy does not.
+	// The metrics port gave no answer, so try the health port. An answer to /readyz means that minato-agent is listening.
 	status, _ := getFromLoopback(ctx, client, model.HealthPort, "/readyz")
 	if status != http.StatusNotFound {
 		return 0

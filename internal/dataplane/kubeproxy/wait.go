@@ -36,7 +36,7 @@ func WaitForRules(ctx context.Context, ns netns.NS) error {
 			return errors.New("kube-proxy has written no rules for Services on this node; see its log")
 		case <-time.After(pollInterval):
 		}
-		// ready is the result of the previous check, so the extra interval has now passed.
+		// If the previous check found rules, kube-proxy has now had one more interval to write the other IP family.
 		if ready {
 			return nil
 		}
@@ -47,9 +47,9 @@ func WaitForRules(ctx context.Context, ns netns.NS) error {
 	}
 }
 
-// hasServiceRules reports whether kube-proxy, in any mode, has rules for a Service. Every cluster has at least the
-// Service of the API server. kube-proxy's other chains prove nothing: it creates them first, and may need minutes to
-// add the Services of a large cluster.
+// hasServiceRules reports whether kube-proxy, in any mode, has rules for at least one Service. Every cluster has the
+// "kubernetes" Service. The base chains are not enough: kube-proxy creates them first, and may need minutes to add the
+// Services of a large cluster.
 func hasServiceRules(conn *nfnl.Conn) (bool, error) {
 	// iptables mode.
 	tables, err := listIPTables(conn)
@@ -71,7 +71,7 @@ func hasServiceRules(conn *nfnl.Conn) (bool, error) {
 		}
 	}
 
-	// IPVS mode: the ipset of ClusterIPs is filled after the virtual servers are created.
+	// IPVS mode: kube-proxy fills the ClusterIP ipset after it has created the virtual servers, so check that set.
 	link, err := findIPVSLink()
 	if link == nil {
 		return false, err

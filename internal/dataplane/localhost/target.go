@@ -29,13 +29,14 @@ func (d *portDialer) dial(ctx context.Context) (net.Conn, error) {
 	return d.server.cfg.Netns.DialContext(ctx, d.addr.protocol.String(), target.String())
 }
 
-// chooseTarget returns the address to dial. Normally that is the same port at one of the node's own addresses, where
-// nftables handles the connection. If the NodePort is served only on loopback, it is a backend.
+// chooseTarget returns the address to dial. Normally that is the same NodePort on one of the node's own addresses,
+// where nftables picks a backend. If no such address serves the NodePort, it picks a backend itself.
 func (d *portDialer) chooseTarget() (netip.AddrPort, bool) {
 	snapshot := d.server.lastSnapshot.Load()
 	svc := snapshot.Service(d.service)
 
-	// Skip a node address if another frontend of the Service has the same port there, and so shadows the NodePort.
+	// Skip a node address if the Service also uses it with this port, for example as an external IP, which hides the
+	// NodePort.
 	for _, nodeAddr := range *d.server.forwardingAddrs.Load() {
 		target := netip.AddrPortFrom(nodeAddr, d.addr.Port())
 		shadowed := svc != nil && svc.IsNodePortShadowed(target, d.addr.protocol)
@@ -84,7 +85,8 @@ func (s *Server) findForwardingAddrs(node *model.Node) []netip.Addr {
 	}
 	addrs := slices.Clone(node.Addrs)
 
-	// In a cluster that minato did not create, the Node may list no address, or one that is on no interface.
+	// In a cluster that minato did not create, the Node's addresses may be missing or not assigned to any interface. Use
+	// only addresses that the machine really has.
 	if node.KubeProxy != nil {
 		if hostAddrs, err := s.readHostAddrs(); err == nil {
 			addrs = append(addrs, hostAddrs...)
@@ -97,7 +99,6 @@ func (s *Server) findForwardingAddrs(node *model.Node) []netip.Addr {
 	return slices.DeleteFunc(addrs, func(addr netip.Addr) bool { return !node.ServesNodePortsAt(addr) })
 }
 
-// readHostAddrs calls netns.HostAddrs in the node's network namespace.
 func (s *Server) readHostAddrs() (addrs []netip.Addr, err error) {
 	err = s.cfg.Netns.Do(func() (err error) {
 		addrs, err = netns.HostAddrs()

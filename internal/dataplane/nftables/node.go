@@ -21,10 +21,11 @@ type NodePlan struct {
 	// Source4 and Source6 are the node's own addresses. They answer pings to LoadBalancer IPs. They are also the source
 	// of masqueraded connections over the pod interfaces of `minato up`, which have only link-local addresses.
 	Source4, Source6 netip.Addr
-	// UseSourceForInside makes Source4 and Source6 the source of all masqueraded connections to InsideCIDRs.
+	// UseSourceForInside makes masqueraded connections to InsideCIDRs use the node's own IP as their source, instead of
+	// the address of the outgoing interface.
 	UseSourceForInside bool
 
-	// NodePortCIDRs selects the machine's addresses at which frontends with the unspecified address are served.
+	// NodePortCIDRs limits NodePorts to the machine's addresses within these ranges.
 	NodePortCIDRs []netip.Prefix
 
 	node *model.Node // the node for which the plan was computed
@@ -39,8 +40,8 @@ func PlanNode(node *model.Node) NodePlan {
 	}
 
 	if node.KubeProxy == nil { // a node of `minato up`
-		// Masqueraded connections to the node itself need the node's address as their source. Plain masquerading would pick
-		// the DNS address on lo.
+		// Masqueraded connections to the node itself must come from the node's IP. Plain masquerading would pick the cluster
+		// DNS address, which is assigned to the loopback interface.
 		plan.UseSourceForInside = true
 		plan.InsideCIDRs = append(plan.InsideCIDRs, netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"))
 		for _, addr := range node.Addrs {
@@ -103,9 +104,9 @@ func (p NodePlan) MatchesNode(node *model.Node) bool {
 		slices.Equal(planned.NodePorts, node.NodePorts)
 }
 
-// FrontendAddrs returns the addresses under which a frontend is programmed. minato-agent serves a NodePort at all
-// addresses of the machine, which can change at any time, so it uses the unspecified address. `minato up` uses the
-// addresses that the Node lists.
+// FrontendAddrs returns the addresses under which a frontend is stored in nftables. For a NodePort, minato-agent uses
+// 0.0.0.0 or :: as a wildcard, because the machine's addresses can change at any time. `minato up` uses the addresses
+// in the Node object.
 func FrontendAddrs(svc *model.Service, f model.Frontend, node *model.Node) []netip.Addr {
 	if f.Kind != model.NodePort || node.KubeProxy != nil {
 		return []netip.Addr{f.Addr.Addr()}
@@ -117,8 +118,7 @@ func FrontendAddrs(svc *model.Service, f model.Frontend, node *model.Node) []net
 	})
 }
 
-// WithUnspecifiedAddr returns k with its address replaced by 0.0.0.0 or ::. If k's address belongs to the machine, the
-// result is the key of the NodePort that serves k.
+// WithUnspecifiedAddr returns k with its address replaced by 0.0.0.0 or ::, which is how NodePorts are stored.
 func (k Key) WithUnspecifiedAddr() Key {
 	if k.Addr.Is6() {
 		k.Addr = netip.IPv6Unspecified()

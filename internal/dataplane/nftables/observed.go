@@ -8,8 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// ObservedFrontend is the kernel's state for one frontend. It is read element by element, in the order in which a
-// packet looks them up.
+// ObservedFrontend describes how one frontend is actually programmed, as read back from the kernel.
 type ObservedFrontend struct {
 	Found    bool          `json:"Found"`
 	Verdict  model.Verdict `json:"Verdict"`
@@ -17,7 +16,7 @@ type ObservedFrontend struct {
 	// Endpoints has one entry for each slot, in any order. An entry is invalid if the slot's endpoint is missing.
 	Endpoints  []netip.AddrPort `json:"Endpoints"`
 	Masquerade bool             `json:"Masquerade"`
-	Unserved   uint8            `json:"Unserved"` // see Class.Unserved
+	Unserved   uint8            `json:"Unserved"` // how many of every 256 connections fail for lack of a backend
 }
 
 // Diff lists the differences between the observed frontend and the planned frontend with its pool. Each entry continues

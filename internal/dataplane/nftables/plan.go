@@ -31,16 +31,17 @@ func (k Key) Compare(o Key) int {
 		cmp.Compare(k.Scope, o.Scope))
 }
 
-// Class describes how connections are handled: they are refused, dropped, or forwarded to the endpoint in a randomly
-// chosen slot. All frontends of a class share one chain of rules.
+// Class describes how a frontend handles connections: it refuses them, drops them, or forwards them to a random
+// endpoint. Frontends with equal classes share one nftables chain.
 type Class struct {
 	Verdict model.Verdict
-	// Slots is the number of slots to choose from. It is set only if Verdict is Forward.
+	// Slots is the length of the list from which an endpoint is picked at random. With weights, an endpoint fills several
+	// slots of that list. It is set only if Verdict is Forward.
 	Slots int
 	// Affinity is how long a client keeps its endpoint after its last connection. 0 disables session affinity.
 	Affinity time.Duration
-	// Unserved is the fraction of connections, in units of 1/UnservedDenominator, that get model.NoBackendVerdict
-	// instead of an endpoint. It is set only if Verdict is Forward.
+	// Unserved is how many of every 256 connections are refused or dropped, because their weighted backend has no
+	// endpoints. It is set only if Verdict is Forward.
 	Unserved uint8
 }
 
@@ -59,7 +60,8 @@ func (k PoolKey) Compare(o PoolKey) int {
 		cmp.Compare(k.Policy, o.Policy))
 }
 
-// Pool is a list of endpoints that several frontends share, and the class of their connections.
+// Pool is the list of endpoints behind one Service port. Several frontends can share it, such as the port's ClusterIP
+// and its NodePort.
 type Pool struct {
 	Key       PoolKey
 	Class     Class
@@ -67,7 +69,8 @@ type Pool struct {
 	Slots     []int            // number of slots of each endpoint; nil means one slot each
 }
 
-// Frontend is one address and port at which a Service accepts connections from one scope.
+// Frontend is an address and port at which a Service accepts connections. Clients inside and outside the cluster have
+// separate frontends.
 type Frontend struct {
 	Key
 	Kind       model.FrontendKind
@@ -127,7 +130,7 @@ type planBuilder struct {
 	hairpinIPs    []netip.Addr // unsorted, with duplicates
 }
 
-// addFrontend adds f to the plan for both scopes, at each of its addresses.
+// addFrontend adds each address of f to the plan twice: for clients outside and inside the cluster.
 func (b *planBuilder) addFrontend(f model.Frontend) {
 	addrs := FrontendAddrs(b.svc, f, b.node)
 	for _, scope := range []model.Scope{model.Outside, model.Inside} {
@@ -143,7 +146,7 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 			b.plan.Frontends = append(b.plan.Frontends, Frontend{
 				Key:          Key{Scope: scope, Addr: addr, Protocol: f.Protocol, Port: f.Addr.Port()},
 				Kind:         f.Kind,
-				Pool:         len(b.frontendPools), // for now an index in frontendPools; finishPlan replaces it
+				Pool:         len(b.frontendPools), // temporary; finishPlan sets the real index
 				Masquerade:   pool.Class.Verdict == model.Forward && b.needsMasquerade(f, scope),
 				SourceRanges: b.svc.AllowedSourceRanges(f, b.node),
 			})
@@ -163,8 +166,8 @@ func (b *planBuilder) addFrontend(f model.Frontend) {
 	}
 }
 
-// servesRemotePods reports whether pods on other nodes reach all endpoints through f without being masqueraded. Such a
-// pod may be forwarded to itself, so every endpoint is a hairpin IP.
+// servesRemotePods reports whether f forwards connections from pods on other nodes to any endpoint, without
+// masquerading. Such a pod may be forwarded to itself, so all endpoints then need hairpin masquerading.
 func (b *planBuilder) servesRemotePods(f model.Frontend) bool {
 	knowsClusterCIDRs := b.node.KubeProxy != nil && len(b.node.KubeProxy.ClusterCIDRs) > 0
 	return knowsClusterCIDRs && f.Kind.IsExternal() && !b.needsMasquerade(f, model.Inside)
@@ -208,8 +211,8 @@ func (b *planBuilder) getOrCreatePool(f model.Frontend, scope model.Scope) *Pool
 	return p
 }
 
-// runsOnNode reports whether a backend runs on node. The address decides only if the endpoint has no nodeName, as when
-// a user wrote it by hand. Many CNI plugins ignore a Node's pod CIDRs, so such a CIDR may contain pods of any node.
+// runsOnNode reports whether a backend runs on node. It goes by the endpoint's nodeName, because many CNI plugins
+// ignore a Node's pod CIDRs. Only an endpoint without nodeName, such as a handwritten one, is judged by its IP.
 func runsOnNode(backend *model.Backend, node *model.Node) bool {
 	if backend.NodeName != "" {
 		return backend.NodeName == node.Name

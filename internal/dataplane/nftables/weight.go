@@ -13,16 +13,16 @@ import (
 // UnservedDenominator is the denominator of Class.Unserved.
 const UnservedDenominator = 256
 
-// Lower bounds for the number of slots in a pool with several shares. The actual number is the next power of two, so
-// that the pool's class rarely changes.
+// A pool with weighted backends gives each endpoint a number of slots in proportion to its weight. These constants are
+// lower bounds for the total. The total is rounded up to a power of two, so that the pool rarely needs another chain.
 const (
 	minWeightedSlots    = 256
 	minSlotsPerEndpoint = 8
-	minSlotsPerShare    = 64 // rounding all small shares up to one slot then costs the others less than 2%
+	minSlotsPerShare    = 64 // keeps the error below 2% when tiny weights are rounded up to one slot
 )
 
-// newWeightedPool builds the pool of a port whose traffic is split into weighted shares. The weight of shares without
-// endpoints becomes Class.Unserved. The other shares divide the slots among themselves.
+// newWeightedPool builds the pool of a port whose traffic is split by weight. Each share with endpoints gets slots in
+// proportion to its weight. Shares without endpoints keep their part of the connections, which then fail.
 func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection) *Pool {
 	total := totalWeight(shares)
 	shares = slices.DeleteFunc(shares, func(s model.ShareSelection) bool { return s.Verdict != model.Forward })
@@ -51,7 +51,7 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 	}
 
 	pool.Endpoints = slices.SortedFunc(maps.Keys(slotCounts), netip.AddrPort.Compare)
-	// With a single share, each endpoint has one slot, which a nil pool.Slots expresses.
+	// With a single share, every endpoint has exactly one slot, so pool.Slots stays nil.
 	if len(shares) > 1 {
 		for _, e := range pool.Endpoints {
 			pool.Slots = append(pool.Slots, slotCounts[e])
@@ -60,8 +60,8 @@ func (b *planBuilder) newWeightedPool(key PoolKey, shares []model.ShareSelection
 	return pool
 }
 
-// divideSlots sorts shares by weight in place, and returns the number of slots for each share, at least one. Small
-// shares come first, so that the large ones absorb the slots lost by rounding up.
+// divideSlots sorts shares by ascending weight, in place, and returns the number of slots for each. Every share gets at
+// least one slot. If that is more than its weight deserves, the larger shares after it get fewer.
 func divideSlots(shares []model.ShareSelection) (slots []int) {
 	if len(shares) == 1 {
 		return []int{len(shares[0].Backends)}

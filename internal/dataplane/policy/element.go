@@ -17,8 +17,8 @@ const (
 // AllPorts is the ID of the port list that allows every port of every protocol. That list needs no elements.
 const AllPorts = 1
 
-// PrefixStride is the granularity of prefix lengths in SetPeer: every length is a multiple of it. This keeps the number
-// of lookups per address small.
+// PrefixStride keeps the number of lookups per packet small. The rules need one lookup for each possible prefix length,
+// so ipBlocks are split into prefixes whose length is a multiple of it.
 const PrefixStride = 8
 
 // Element is an element of an nftables set or map. Elements of SetPod and SetPeer are keyed by Addrs, and belong to one
@@ -45,7 +45,7 @@ type stepBuilder struct {
 	step         Step
 	lastID       uint32
 	elementCount int // counted against MaxElements
-	workUnits    int // done by the current Update or Reap; counted against maxWorkUnits
+	workUnits    int // effort of the current Update or Reap, limited by maxWorkUnits
 }
 
 func (b *stepBuilder) newID() uint32 {
@@ -66,14 +66,12 @@ func (b *stepBuilder) isOverLimit() bool {
 	return b.elementCount > MaxElements || b.workUnits > maxWorkUnits
 }
 
-// takeStep returns the operations collected so far, and starts a new step.
 func (b *stepBuilder) takeStep() Step {
 	step := b.step
 	b.step = nil
 	return step
 }
 
-// chargeWork adds work to the total, and attributes it to policy p.
 func (b *stepBuilder) chargeWork(p *policy, work int) {
 	b.workUnits += work
 	p.workUnits += work

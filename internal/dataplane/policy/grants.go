@@ -13,7 +13,7 @@ type sharedPortList struct {
 	refCount int
 }
 
-// grantTable maintains the elements of SetGrant and the port lists that they refer to.
+// grantTable maintains the grants. A grant lists the ports that a group of isolated pods allows for one class of peers.
 type grantTable struct {
 	builder   *stepBuilder
 	portLists map[string]*sharedPortList
@@ -44,14 +44,14 @@ func (g *grantTable) addGrant(s *subject, c *peerClass) {
 		g.builder.chargeWork(r.owner, 1+len(r.ports))
 	}
 
-	// No grant is needed if nothing is allowed, or if the grant for any peer allows the same ports.
+	// Skip the grant if it allows nothing, or only the ports that are already open to all peers.
 	anyPeer := s.grants[nil]
 	if len(allowed) == 0 || (anyPeer != nil && slices.Equal(anyPeer.ports, allowed)) {
 		return
 	}
 
-	// Attribute the new elements to policies, so that LargestPolicies can find the expensive ones. A port list counts only
-	// for the grant that creates it.
+	// Count the new elements toward the policies that cause them, so that LargestPolicies can find the expensive ones. A
+	// shared port list is counted only when it is first used.
 	list := g.getOrCreatePortList(allowed)
 	for r := range rules {
 		if list.refCount == 0 {
@@ -63,7 +63,7 @@ func (g *grantTable) addGrant(s *subject, c *peerClass) {
 	}
 
 	if c != nil {
-		// Charge the rarest term, because it is the one that sets this class apart from the others.
+		// Count the grant toward the policy with the most specific peer, because that peer is why the class exists.
 		rarest := slices.MinFunc(c.terms, func(a, b *peerTerm) int { return len(a.classes) - len(b.classes) })
 		rarest.firstPolicy.elementCount++
 	}
@@ -77,7 +77,6 @@ func (g *grantTable) addGrant(s *subject, c *peerClass) {
 // getOrCreatePortList returns the shared list for the allowed ports. If there is none yet, it creates the list and its
 // elements.
 func (g *grantTable) getOrCreatePortList(allowed portList) *sharedPortList {
-	// Lists are deduplicated by the bytes of their ranges.
 	var key []byte
 	for _, s := range allowed {
 		key = binary.BigEndian.AppendUint64(key, uint64(s.first)<<32|uint64(s.last))

@@ -7,7 +7,6 @@ import (
 	"minato/internal/model"
 )
 
-// indexable lists the types that a set or an index can hold.
 type indexable interface {
 	*policy | *subject | *peerTerm | *peerClass | *peerAddress | *rule
 }
@@ -53,7 +52,8 @@ func (x index[T]) itemsWithKeys(keys []string) iter.Seq[T] {
 	}
 }
 
-// The scope of a label key is the name of a namespace, or one of these constants.
+// A label's index key starts with a scope, which says where the label applies. For pods in one namespace, the scope is
+// that namespace's name. Otherwise it is one of these constants.
 const (
 	scopeAnyNamespacePods = "*" // labels of pods in any namespace
 	scopeNamespaceLabels  = "^" // labels of namespaces
@@ -61,8 +61,8 @@ const (
 
 func labelKey(scope, label, value string) string { return scope + " " + label + "=" + value }
 
-// labelKeys returns the index keys for a set of labels. The first key is the scope itself, which is shared with
-// selectors that require no particular value.
+// labelKeys returns the index keys for a set of labels, such as "default app=web". The first key is just the scope,
+// such as "default". It finds the selectors that require no particular label value.
 func labelKeys(scope string, labels map[string]string) []string {
 	keys := append(make([]string, 0, len(labels)+1), scope)
 	for label, value := range labels {
@@ -76,8 +76,8 @@ func prefixIndexKey(a netip.Addr, bits int) string {
 	return netip.PrefixFrom(a, bits-bits%PrefixStride).Masked().String()
 }
 
-// selectorKeys returns the index keys for a peer of a policy in namespace. Of the peer's label requirements, it picks
-// the one whose keys have the fewest entries according to countEntries.
+// selectorKeys returns the index keys for a peer of a policy in namespace. One label requirement is enough to find all
+// candidates, so it picks the most selective one: the requirement with the lowest countEntries.
 func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key string) int) []string {
 	if peer.CIDR.IsValid() {
 		return []string{prefixIndexKey(peer.CIDR.Addr(), peer.CIDR.Bits())}
@@ -90,7 +90,8 @@ func selectorKeys(peer model.PolicyPeer, namespace string, countEntries func(key
 		selectors = map[string]model.Selector{scopeAnyNamespacePods: peer.Pods, scopeNamespaceLabels: *peer.Namespaces}
 	}
 
-	// If no requirement names a value, the key is the scope itself, under which all of its pods are stored.
+	// If no requirement names a label value, fall back to the key that all pods in the namespace, or in all namespaces,
+	// share.
 	best := []string{namespace}
 	bestCount := -1
 	for scope, selector := range selectors {

@@ -20,14 +20,15 @@ const (
 // MaxElements limits the total number of prefix, grant and port elements for all policies.
 const MaxElements = 250_000
 
-// maxWorkUnits keeps one Update within a few seconds and a few hundred MB of memory. A comparison costs 1 unit of work, and
-// an entry in one of a term's sets costs workUnitsPerSetEntry.
+// maxWorkUnits keeps one Update within a few seconds and a few hundred MB of memory. Comparing a policy peer with an
+// address costs one unit. Storing a link between them costs workUnitsPerSetEntry, because it also takes memory.
 const (
 	maxWorkUnits         = 20_000_000
 	workUnitsPerSetEntry = 4
 )
 
-// budgetShare returns how much the policy uses of MaxElements or of maxWorkUnits, whichever is more. The unit is elements.
+// budgetShare measures how expensive the policy is. It returns its number of elements or its planning work, whichever
+// is larger. Work is scaled so that maxWorkUnits equals MaxElements.
 func (p *policy) budgetShare() int {
 	return max(p.elementCount, p.workUnits/(maxWorkUnits/MaxElements))
 }
@@ -37,7 +38,7 @@ func (p *policy) budgetShare() int {
 var ErrTooLarge = errors.New("the NetworkPolicies need too many elements or comparisons")
 
 // TooLargeReason explains why a policy is too large to be passed to a Plan, or returns "" if it is not. It estimates
-// the elements for one pod, assuming that each selector matches one class.
+// the policy's nftables elements for a single pod, and counts one element per label selector.
 func TooLargeReason(p *model.NetworkPolicy) string {
 	elements := 0
 	for _, d := range netpol.Directions() {
@@ -48,7 +49,6 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 
 		var peers, ports int
 		for _, r := range rules {
-			// Stop counting once the policy is known to be too large.
 			if elements > maxElementsPerPolicy {
 				break
 			}
@@ -60,7 +60,7 @@ func TooLargeReason(p *model.NetworkPolicy) string {
 			if len(r.Peers) == 0 {
 				elements++
 			}
-			// An ipBlock needs one element for each of its prefixes, and a selector needs one grant.
+			// An ipBlock needs one element for each of its prefixes. A label selector counts as one element.
 			for _, peer := range r.Peers {
 				elements += max(countAlignedPrefixes(peer), 1)
 			}

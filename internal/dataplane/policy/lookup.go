@@ -58,8 +58,8 @@ func (p *Plan) Allows(d netpol.Direction, pod, peer netip.Addr, protocol model.P
 		return true
 	}
 
-	// As in the kernel, the longest matching prefix gives the class. Without a grant for that class, the grant for any
-	// peer applies.
+	// As in the kernel, find the peer's class by longest prefix match. If that class has no ports of its own, use the
+	// ports that are open to all peers.
 	grant := s.grants[nil]
 	for bits := peer.BitLen(); bits >= 0; bits -= PrefixStride {
 		prefix := netip.PrefixFrom(peer, bits).Masked()
@@ -84,7 +84,7 @@ func (p *Plan) IsolatingPolicies(d netpol.Direction, pod netip.Addr) (names []st
 		return nil
 	}
 
-	// A subject has a second rule set only in the middle of an Update.
+	// Outside of Update, a subject has exactly one rule set.
 	for _, pol := range s.ruleSets[0].policies {
 		names = append(names, pol.Namespace+"/"+pol.Name)
 	}

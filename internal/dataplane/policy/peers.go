@@ -12,14 +12,14 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// peerAddress is an element of SetPeer: the address of a member, a prefix from an ipBlock, or both.
+// peerAddress is an address that policy rules can match: a pod's IP, a prefix from an ipBlock, or both.
 type peerAddress struct {
 	prefix      netip.Prefix
 	member      *Member
-	ipBlockRefs int // number of references from the ipBlocks of terms
+	ipBlockRefs int // number of ipBlocks that need this prefix
 	class       *peerClass
 
-	hasPodElement bool // the address also has an element in SetPod
+	hasPodElement bool // the address is a pod's IP, with an element in SetPod
 	subjects      subjectPair
 }
 
@@ -40,8 +40,9 @@ func (a *peerAddress) indexKeys() (keys []string) {
 	}
 	if m := a.member; m != nil {
 		for _, pod := range append([]*netpol.Pod{m.Pod}, m.OtherPods...) {
-			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known), labelKeys(scopeAnyNamespacePods, pod.Labels.Known),
-				// [1:] omits the key of the bare scope, which selectorKeys never returns for namespaces.
+			keys = slices.Concat(keys, labelKeys(pod.Namespace, pod.Labels.Known),
+				labelKeys(scopeAnyNamespacePods, pod.Labels.Known),
+				// Skip the first key, which matches any namespace. Such selectors are indexed by their pod labels.
 				labelKeys(scopeNamespaceLabels, pod.NamespaceLabels.Known)[1:])
 		}
 	}
@@ -56,23 +57,25 @@ func (a *peerAddress) peerElement() Element {
 	return Element{Set: SetPeer, Addrs: a.prefix, Value: [2]uint32{a.class.id}}
 }
 
-// peerTerm is a NetworkPolicy peer. It is shared by all subjects whose rules contain an equal peer.
+// peerTerm is one entry in the "from" or "to" list of a NetworkPolicy rule. Equal entries of different policies share
+// one peerTerm.
 type peerTerm struct {
 	id          uint32
 	key         string
 	peer        model.PolicyPeer
-	firstPolicy *policy // the first policy that used the term
+	firstPolicy *policy // the first policy with this peer; it is charged for the term's cost
 	indexKeys   []string
 	subjects    set[*subject]
 	classes     set[*peerClass]
 }
 
-// peerClass is a group of addresses that match the same terms and have the same named ports.
+// peerClass is a group of addresses that policies cannot tell apart: they match the same peers of all rules, and have
+// the same named ports.
 type peerClass struct {
 	id           uint32
 	key          string
 	terms        []*peerTerm
-	namedPortPod *netpol.Pod // resolves named ports
+	namedPortPod *netpol.Pod // a pod of the class, used to resolve named ports
 	refCount     int
 }
 
@@ -107,8 +110,8 @@ func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen
 
 func (p *peerTable) lookupAddr(a netip.Addr) *peerAddress { return p.addresses[hostPrefix(a)] }
 
-// updateAddress calls change on the address for prefix, which it creates if necessary, and marks the address as stale.
-// reclassifyStale later removes the address if nothing refers to it.
+// updateAddress calls change on the entry for prefix, and creates the entry if necessary. It queues the entry for
+// reclassifyStale, which recomputes its class or deletes it if it is unused.
 func (p *peerTable) updateAddress(prefix netip.Prefix, change func(*peerAddress)) *peerAddress {
 	a := p.addresses[prefix]
 	if a == nil {
@@ -128,8 +131,7 @@ func (p *peerTable) setMember(addr netip.Addr, m *Member) *peerAddress {
 	return p.updateAddress(hostPrefix(addr), func(a *peerAddress) { a.member = m })
 }
 
-// getOrCreateTerm returns the term for a peer of the policy owner, and creates it if necessary. Equal peers of different
-// policies share one term.
+// getOrCreateTerm returns the shared term for a peer in a rule of the policy owner.
 func (p *peerTable) getOrCreateTerm(peer model.PolicyPeer, owner *policy) *peerTerm {
 	// The key includes the policy's namespace only for a plain pod selector, whose meaning depends on that namespace.
 	key := fmt.Sprintf("%s %#v", owner.Namespace, peer.Pods)
@@ -171,8 +173,8 @@ func (p *peerTable) releaseTerm(t *peerTerm, s *subject) {
 	}
 }
 
-// applyTermChange updates the addresses after a term was added (delta 1) or removed (delta -1). It adjusts the
-// references to the term's prefixes, and marks the addresses that the term matches as stale.
+// applyTermChange updates the addresses after a policy peer was added (delta 1) or removed (delta -1). It adds or
+// releases the peer's ipBlock prefixes, and queues every address that the peer matches for reclassifyStale.
 func (p *peerTable) applyTermChange(t *peerTerm, delta int) {
 	if p.builder.isOverLimit() {
 		return
@@ -190,8 +192,8 @@ func (p *peerTable) applyTermChange(t *peerTerm, delta int) {
 	}
 }
 
-// termMatches reports whether term t matches address a, and charges the comparison to the term's owner. It returns
-// false once the plan is over its limits.
+// termMatches reports whether a policy peer matches an address. Each call counts toward maxWorkUnits. Once the plan is
+// over its limits, the result is always false.
 func (p *peerTable) termMatches(t *peerTerm, a *peerAddress) bool {
 	p.builder.chargeWork(t.firstPolicy, 1+len(t.peer.Except))
 	return !p.builder.isOverLimit() && a.asEndpoint().MatchesPeer(t.peer, t.firstPolicy.Namespace) == netpol.Yes
@@ -211,7 +213,7 @@ func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 			bytes := r.Masked().Addr().AsSlice()
 			for i := range 1 << extraBits {
 				if i > 0 {
-					// Advance to the next prefix. The extra bits are the low bits of this byte.
+					// Advance to the next prefix, as from 10.0.0.0/24 to 10.0.1.0/24.
 					bytes[r.Bits()/8]++
 				}
 				addr, _ := netip.AddrFromSlice(bytes)
@@ -223,7 +225,6 @@ func alignedPrefixes(peer model.PolicyPeer) iter.Seq[netip.Prefix] {
 	}
 }
 
-// countAlignedPrefixes returns the number of prefixes that alignedPrefixes yields.
 func countAlignedPrefixes(peer model.PolicyPeer) (n int) {
 	for _, r := range append([]netip.Prefix{peer.CIDR}, peer.Except...) {
 		if r.IsValid() {
@@ -244,7 +245,7 @@ func (p *peerTable) reclassifyStale() {
 			return
 		}
 
-		// An address that is neither a member nor part of an ipBlock is deleted, and next stays nil.
+		// Delete the address if it is no longer a pod's IP or part of an ipBlock.
 		var next *peerClass
 		if a.member != nil || a.ipBlockRefs > 0 {
 			next = p.classOf(a)
@@ -257,7 +258,7 @@ func (p *peerTable) reclassifyStale() {
 			continue
 		}
 
-		// Replace the address's element. An empty class stays in the kernel until Reap.
+		// Move the address to its new class. If the old class is now empty, Reap deletes it later.
 		if a.class != nil {
 			p.builder.removeElement(a.peerElement())
 			a.class.refCount--
@@ -275,7 +276,8 @@ func (p *peerTable) reclassifyStale() {
 	p.staleAddresses = set[*peerAddress]{}
 }
 
-// classOf returns the class that an address belongs to. If the class is new, it also creates the grants for it.
+// classOf returns the class that an address belongs to. For a new class, it also records which ports each isolated pod
+// allows for that class.
 func (p *peerTable) classOf(a *peerAddress) *peerClass {
 	// Find the terms that match the address. The index may yield a term twice, so remove duplicates.
 	var terms []*peerTerm
@@ -304,7 +306,7 @@ func (p *peerTable) classOf(a *peerAddress) *peerClass {
 	c := &peerClass{id: p.builder.newID(), key: string(key), terms: terms, namedPortPod: namedPortPod}
 	p.classes[c.key] = c
 
-	// The class is new, so every subject that uses one of its terms may need a grant for it.
+	// Add the allowed ports for the new class to every group of pods whose rules match it.
 	subjects := set[*subject]{}
 	for _, t := range terms {
 		t.classes.add(c)

@@ -24,12 +24,12 @@ import (
 	"minato/internal/model/netpol"
 )
 
-// Member is the pod at an address, or a placeholder for a pod. It is immutable.
+// Member is the pod at an address. It can also stand in for the DNS server or the Ingress proxy. It is immutable.
 type Member struct {
 	Name          string // shown to users
 	Pod           *netpol.Pod
 	OtherPods     []*netpol.Pod // other pods at the same address; see netpol.Endpoint.Aliases
-	IsPlaceholder bool          // no policy applies to it
+	IsPlaceholder bool          // not a real pod: rules can name it as a peer, but no policy isolates it
 }
 
 // Changes lists the policies and members to add or replace. A nil value deletes the entry.
@@ -53,8 +53,8 @@ type policy struct {
 	*model.NetworkPolicy
 	id           uint32
 	indexKeys    []string
-	elementCount int // elements attributed to this policy
-	workUnits    int // planning work attributed to this policy
+	elementCount int // nftables elements that this policy causes
+	workUnits    int // planning effort that this policy causes; see maxWorkUnits
 }
 
 // New returns a Plan without policies and members.
@@ -89,8 +89,8 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 		}
 	}
 
-	// Step 1: add new members, subjects and classes. No existing member changes its verdict. affected maps each existing
-	// address that changes to its new member, or to nil if the member is deleted.
+	// Step 1: add the elements for new pods and policies, without changing what existing pods may do. affected collects
+	// the existing pods for the later steps, each with its new Member, or nil if the pod is deleted.
 	affected := p.setPolicies(changes.Policies)
 	for addr, m := range changes.Members {
 		if a := p.peers.lookupAddr(addr); a != nil && a.member != nil {
@@ -109,7 +109,7 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	}
 	finishStep()
 
-	// Step 2: restrict the affected pods to the intersection of their old and new subjects.
+	// Step 2: restrict the affected pods to the traffic that both their old and their new policies allow.
 	for a, to := range finalSubjects {
 		egress := p.subjects.intersect(a.subjects[0], to[0])
 		ingress := p.subjects.intersect(a.subjects[1], to[1])
@@ -117,7 +117,7 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	}
 	finishStep()
 
-	// Step 3: replace and remove members, which changes their classes.
+	// Step 3: update and remove existing pods, which changes the rules that match them as peers.
 	for a, m := range affected {
 		if m == nil {
 			p.removePod(a)
@@ -128,7 +128,7 @@ func (p *Plan) Update(changes Changes) (steps []Step, err error) {
 	}
 	finishStep()
 
-	// Step 4: switch the affected pods to their new subjects.
+	// Step 4: switch the affected pods to their new policies.
 	for a, to := range finalSubjects {
 		p.setSubjects(a, to)
 	}
@@ -185,7 +185,8 @@ func (p subjectPair) forDirection(d netpol.Direction) *subject {
 	return p[1]
 }
 
-// subjectsOf returns the subjects of a member under the current policies, and creates them if necessary.
+// subjectsOf returns a pod's egress and ingress subjects, which represent the policies that isolate it. It creates them
+// if necessary.
 func (p *Plan) subjectsOf(m *Member) (subjects subjectPair) {
 	selecting := set[*policy]{}
 	keys := labelKeys(m.Pod.Namespace, m.Pod.Labels.Known)
@@ -201,7 +202,8 @@ func (p *Plan) subjectsOf(m *Member) (subjects subjectPair) {
 	return subjects
 }
 
-// setSubjects replaces the SetPod element of an address. Placeholders get no such element.
+// setSubjects records which policies isolate the pod at an address, by replacing its element in SetPod. It skips
+// placeholders, which are never isolated.
 func (p *Plan) setSubjects(a *peerAddress, to subjectPair) {
 	if (a.hasPodElement && a.subjects == to) || a.member.IsPlaceholder {
 		return
@@ -227,8 +229,8 @@ func (p *Plan) removePod(a *peerAddress) {
 // HasUnused reports whether Reap has work to do.
 func (p *Plan) HasUnused() bool { return len(p.subjects.unusedSubjects)+len(p.peers.unusedClasses) > 0 }
 
-// Reap returns the steps that remove unused subjects and classes. Before applying them, the caller must wait for all
-// in-flight packets that may have read an element from before the last step.
+// Reap returns the steps that delete the elements that no pod or address uses any more. Packets in flight may still
+// read these elements, so the caller must wait for such packets before it applies the steps.
 func (p *Plan) Reap() ([]Step, error) {
 	p.builder.workUnits = 0
 	p.peers.removeUnused()

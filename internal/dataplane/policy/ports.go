@@ -22,8 +22,8 @@ type portList []portRange
 
 func allPorts() portList { return portList{{first: 0, last: 1<<24 - 1}} }
 
-// appendRulePorts appends the ports of a policy rule, and resolves named ports against server. A rule without ports
-// allows all ports.
+// appendRulePorts appends the ports that a policy rule allows. It looks up named ports in namedPortPod. A rule without
+// ports allows all ports.
 func (ps portList) appendRulePorts(ports []model.PolicyPort, namedPortPod *netpol.Pod) portList {
 	if len(ports) == 0 {
 		return append(ps, allPorts()...)
@@ -71,8 +71,8 @@ func (ps portList) contains(key uint32) bool {
 	return slices.ContainsFunc(ps, func(s portRange) bool { return s.first <= key && key <= s.last })
 }
 
-// elements yields the set elements for the list under the given ID: one for each complete page, and one for each
-// remaining port. The list of all ports needs no elements.
+// elements yields the nftables elements of the port list with the given ID. Each complete block of 256 ports takes one
+// element, and every other port takes one of its own. The list of all ports needs no elements.
 func (ps portList) elements(id uint32) iter.Seq[Element] {
 	return func(yield func(Element) bool) {
 		if slices.Equal(ps, allPorts()) {
@@ -82,7 +82,7 @@ func (ps portList) elements(id uint32) iter.Seq[Element] {
 		for _, s := range ps {
 			for n := s.first; n <= s.last; n++ {
 				e := Element{Set: SetPort, Key: [2]uint32{id, n}}
-				// If a complete page starts at n, one element covers it, so skip the page's other ports.
+				// If the range contains the whole block of 256 ports that starts at n, one element covers that block.
 				if n%portsPerPage == 0 && n+portsPerPage-1 <= s.last {
 					e.Set = SetPortPage
 					n += portsPerPage - 1

@@ -14,7 +14,7 @@ import (
 type subject struct {
 	id       uint32
 	key      string
-	ruleSets []*ruleSet // all must allow a connection; there are two while the pods switch policies
+	ruleSets []*ruleSet // every set must allow a connection; a policy change briefly needs two
 	grants   map[*peerClass]*sharedPortList
 	refCount int
 }
@@ -29,7 +29,7 @@ func (s *subject) idOrZero() uint32 {
 // ruleSet holds the rules of a group of policies for one direction.
 type ruleSet struct {
 	policies     []*policy
-	namedPortPod *netpol.Pod           // resolves named ports; nil for egress, where the peer resolves them
+	namedPortPod *netpol.Pod           // the pod that defines the named ports; nil for egress
 	rulesByTerm  map[*peerTerm][]*rule // rules without peers are under the nil key
 }
 
@@ -39,15 +39,15 @@ type rule struct {
 	ports []model.PolicyPort
 }
 
-// allowedPorts returns the ports that the subject allows for class c, and the rules that apply to that class. A nil
-// class means any peer.
+// allowedPorts returns the ports that the subject's policies allow for peers in class c, and the rules that match those
+// peers. If c is nil, it considers only the rules that match every peer.
 func (s *subject) allowedPorts(c *peerClass) (allowed portList, contributing set[*rule]) {
 	// Start with all ports, and keep only those that every rule set allows.
 	allowed = allPorts()
 	contributing = set[*rule]{}
 	for _, rs := range s.ruleSets {
-		// Rules without peers, under the nil term, apply to every class. Named ports are resolved against the pod that
-		// receives the connection: the subject's own for ingress, and the class's for egress.
+		// Rules without peers match every class, and are stored under the key nil. A named port refers to the pod that
+		// receives the connection: the isolated pod for ingress, and the peer for egress.
 		namedPortPod := rs.namedPortPod
 		terms := []*peerTerm{nil}
 		rules := set[*rule]{}
@@ -168,7 +168,8 @@ func (st *subjectTable) intersect(a, b *subject) *subject {
 	return st.newSubject(key, slices.Concat(a.ruleSets, b.ruleSets)...)
 }
 
-// newSubject registers a subject, and creates its grants for any peer and for every class that its terms match.
+// newSubject creates a subject and computes the ports that it allows: once for all peers, and once for each class of
+// peers that its rules match.
 func (st *subjectTable) newSubject(key string, ruleSets ...*ruleSet) *subject {
 	s := &subject{id: st.builder.newID(), key: key, ruleSets: ruleSets, grants: map[*peerClass]*sharedPortList{}}
 	st.byKey[key] = s
@@ -202,7 +203,8 @@ func (st *subjectTable) addRefs(subjects subjectPair, delta int) {
 	}
 }
 
-// removeUnused deletes the subjects that no pod refers to, along with their grants, and releases their terms.
+// removeUnused deletes the subjects that no pod belongs to any more, with their elements and their references to policy
+// peers.
 func (st *subjectTable) removeUnused() {
 	for s := range st.unusedSubjects {
 		if s.refCount > 0 {

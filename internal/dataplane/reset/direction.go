@@ -11,8 +11,7 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// packetTuple is the source and destination of the packets that one peer of a connection sends, as they arrive at the
-// node.
+// packetTuple is the source and destination of one direction of a connection, before the node translates them.
 type packetTuple struct{ from, to netip.AddrPort }
 
 func tupleFromClient(c model.Connection) packetTuple {
@@ -25,7 +24,7 @@ func tupleFromBackend(c model.Connection) packetTuple {
 
 func (d packetTuple) family() nfnl.Family { return nfnl.FamilyOf(d.from.Addr()) }
 
-// encodeKey returns the direction as the key of an nftables set: source . destination . source port . destination port.
+// encodeKey returns the tuple as the key of an nftables set: source . destination . source port . destination port.
 func (d packetTuple) encodeKey() []byte {
 	ports := encodeBigEndian(d.from.Port(), 0, d.to.Port(), 0)
 	return slices.Concat(d.from.Addr().AsSlice(), d.to.Addr().AsSlice(), ports)
@@ -34,7 +33,7 @@ func (d packetTuple) encodeKey() []byte {
 // keyPortsLen is the number of bytes that the two ports take in a key. Each is padded to four bytes.
 const keyPortsLen = 8
 
-// decodeTuple is the inverse of direction.encodeKey.
+// decodeTuple is the inverse of packetTuple.encodeKey.
 func decodeTuple(key []byte) packetTuple {
 	addrs := key[:len(key)-keyPortsLen]
 	ports := key[len(key)-keyPortsLen:]
@@ -47,7 +46,7 @@ func decodeTuple(key []byte) packetTuple {
 	}
 }
 
-// newTupleSet returns the definition of an nftables set whose keys are encoded directions.
+// newTupleSet returns the definition of an nftables set whose keys are packetTuples.
 func newTupleSet(f nfnl.Family, table, name string) nfnl.Set {
 	h := f.Header()
 	return nfnl.Set{
@@ -59,14 +58,14 @@ func newTupleSet(f nfnl.Family, table, name string) nfnl.Set {
 	}
 }
 
-// loadTuple loads the key of the packet's direction into the registers from R(0) on.
+// loadTuple loads the packet's addresses and ports as a set key, starting at register 0.
 func loadTuple(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 0, 1) }
 
 // loadReverseTuple is like loadTuple, but swaps source and destination.
 func loadReverseTuple(h nfnl.Header) []nfnl.Expr { return loadAddrsAndPorts(h, 1, 0) }
 
-// loadAddrsAndPorts loads the packet's addresses and ports as a key. srcIndex and dstIndex, 0 or 1, say whether the
-// packet's source or its destination comes first.
+// loadAddrsAndPorts loads the packet's addresses and ports as a set key. With srcIndex 0 and dstIndex 1, the source
+// comes first. With 1 and 0, the destination does.
 func loadAddrsAndPorts(h nfnl.Header, srcIndex, dstIndex int) []nfnl.Expr {
 	return []nfnl.Expr{
 		h.LoadSource(nfnl.R(srcIndex * h.Words)),

@@ -23,7 +23,7 @@ import (
 // and exist only while they hold connections.
 const InheritedTableName = "minato-inherited"
 
-// inheritedConnsSet is the map from a connection's backend-to-client direction to the ID of its conntrack flow.
+// inheritedConnsSet is the nftables map from a connection's reply addresses and ports to its conntrack flow ID.
 const inheritedConnsSet = "connections"
 
 // pruneInterval is how often InheritedConns checks whether its connections are still open.
@@ -38,7 +38,7 @@ type InheritedConns struct {
 
 	writeMu sync.Mutex             // serializes updates; separate from mu so that Has does not wait for a transaction
 	mu      sync.Mutex             // guards flows
-	flows   map[packetTuple]uint32 // conntrack flow IDs, by backend-to-client direction
+	flows   map[packetTuple]uint32 // conntrack flow IDs, by the addresses and ports of replies
 }
 
 // OpenInherited loads the connections that earlier processes have recorded. The result is usable even after an error.
@@ -61,8 +61,7 @@ func OpenInherited(ns netns.NS, dataplane Dataplane) (*InheritedConns, error) {
 	return inherited, nil
 }
 
-// Has reports whether a connection is recorded. If its ID is unknown, as in `minato flows`, only the addresses are
-// compared.
+// Has reports whether a connection is recorded. If c has no conntrack ID, only its addresses and ports are compared.
 func (ic *InheritedConns) Has(c model.Connection) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
@@ -87,7 +86,7 @@ func (ic *InheritedConns) Run(ctx context.Context) error {
 		if err := wake.Sleep(ctx, pruneInterval); err != nil {
 			return nil
 		}
-		_ = ic.Prune() // the next call tries again, and a stale element matches no other flow
+		_ = ic.Prune() // on failure, retry next time; a leftover entry cannot match a new connection
 	}
 }
 
@@ -142,8 +141,8 @@ func (ic *InheritedConns) updateFlows(edit func(map[packetTuple]uint32) error) e
 	return nil
 }
 
-// newReplaceBatch returns the transaction that replaces the flows in the tables, from before to after. An IP family
-// without flows is left without a table.
+// newReplaceBatch returns the transaction that replaces the stored flows in before with those in after. It deletes the
+// table of an IP family that has no flows left.
 func newReplaceBatch(before, after map[packetTuple]uint32) *nfnl.Batch {
 	elementsByFamily := map[nfnl.Family][]nfnl.Element{}
 	// Include the families that had flows before, so that their tables are deleted even if no flow is left.
@@ -158,7 +157,7 @@ func newReplaceBatch(before, after map[packetTuple]uint32) *nfnl.Batch {
 	b := nfnl.NewBatch()
 	for family, elements := range elementsByFamily {
 		table := nfnl.Table{Family: family, Name: InheritedTableName, Comment: "connections of deleted Services"}
-		b.AddTable(table) // deleting a missing table would fail
+		b.AddTable(table) // create the table first, because deleting a missing table fails
 		b.DeleteTable(family, InheritedTableName)
 		if len(elements) == 0 {
 			continue

@@ -20,10 +20,11 @@ import (
 const probeSeqAck = "minato-r"
 
 // errBlockedByFirewall reports that netfilter has dropped a probe. Such a firewall also drops the reset.
-var errBlockedByFirewall = errors.New("the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
+var errBlockedByFirewall = errors.New(
+	"the node's firewall drops the probes; accept untracked TCP packets in its OUTPUT chain")
 
-// sendProbes sends one probe to the client and one to the backend of each connection. It records in b.probed the
-// connections whose client probe has left the node.
+// sendProbes sends one probe to the client and one to the backend of each connection. It records in b.clientProbeSent
+// which probes to clients have left the node.
 func (b *resetBatch) sendProbes(ns netns.NS) error {
 	// Linux conntrack, on a router or on the backend's node, treats most ACKs with wrong numbers as invalid, but lets a
 	// repeated SYN or SYN-ACK pass. Other firewalls may do the opposite. So the probes to clients alternate between
@@ -38,7 +39,7 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 		defer sockets.closeAll()
 
 		for _, c := range b.connections {
-			// Probe the client in the name of the Service. If the firewall drops the probe, continue with the others.
+			// Probe the client, with the Service as the source. If the firewall drops the probe, continue with the others.
 			err := sockets.sendProbe(c.Frontend, c.Client, clientFlags)
 			if err != nil && !errors.Is(err, errBlockedByFirewall) {
 				return err
@@ -47,9 +48,9 @@ func (b *resetBatch) sendProbes(ns netns.NS) error {
 				b.clientProbeSent[c] = true
 			}
 
-			// Probe the backend in the name of the client.
+			// Probe the backend, with the client as the source.
 			err = sockets.sendProbe(c.TranslatedClient, c.Backend, nfnl.SYN)
-			if err != nil && !errors.Is(err, errBlockedByFirewall) { // the client does not depend on the backend's reset
+			if err != nil && !errors.Is(err, errBlockedByFirewall) { // a blocked backend probe does not affect the client
 				return err
 			}
 		}
@@ -91,8 +92,8 @@ func (s rawSockets) closeAll() {
 	clear(s)
 }
 
-// sendProbe sends one probe. It returns an error only if no socket can be opened, or errBlockedByFirewall if netfilter drops the
-// probe. Other errors are ignored, because a dead peer is expected to be unreachable.
+// sendProbe sends one probe. It returns an error only if no socket can be opened, or errBlockedByFirewall if netfilter
+// drops the probe. Other errors are ignored, because a dead peer is expected to be unreachable.
 func (s rawSockets) sendProbe(from, to netip.AddrPort, flags uint8) error {
 	family, addr := netns.Sockaddr(netip.AddrPortFrom(to.Addr(), 0))
 	for range 2 {
@@ -119,12 +120,12 @@ func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
 	const (
 		ipv4HeaderLen = 20
 		tcpHeaderLen  = 20
-		dataOffset    = tcpHeaderLen / 4 << 4 // in 32-bit words, in the upper four bits
+		dataOffset    = tcpHeaderLen / 4 << 4 // header length in 32-bit words, stored in the upper four bits
 		window        = 1024
 		hopLimit      = 64
 	)
 
-	// The IP header, up to the addresses. It starts with the IP version, and for IPv4 the header length of five words.
+	// Build the IP header without its addresses. 0x45 means IPv4 with a header of five words, and 0x60 means IPv6.
 	ipHeader := []byte{0x45, 0, 0, ipv4HeaderLen + tcpHeaderLen, 0, 0, 0, 0, hopLimit, unix.IPPROTO_TCP, 0, 0}
 	if to.Addr().Is6() {
 		ipHeader = []byte{0x60, 0, 0, 0, 0, tcpHeaderLen, unix.IPPROTO_TCP, hopLimit}
@@ -146,7 +147,6 @@ func buildProbePacket(from, to netip.AddrPort, flags uint8) []byte {
 	return slices.Concat(ipHeader, addrs, tcpHeader, encodeBigEndian(checksum, urgentPointer))
 }
 
-// encodeBigEndian encodes 16-bit words in network byte order.
 func encodeBigEndian(words ...uint16) []byte {
 	var b []byte
 	for _, word := range words {

@@ -59,26 +59,27 @@ type Resetter struct {
 	batchAdded wake.Signal
 
 	mu      sync.Mutex
-	batches []*resetBatch // oldest first; the nftables table exists while there are any
+	batches []*resetBatch // oldest first; the reset tables are removed when this is empty
 }
 
-// resetBatch tracks the connections whose resets were set up in one transaction. CloseConnections runs its first round,
-// and Run all later ones.
+// resetBatch is a group of connections that are reset together. It goes through several rounds, each of which may send
+// probes and checks for answers. CloseConnections runs the first round, and Run the others.
 type resetBatch struct {
 	connections     []model.Connection
-	awaitingAnswer  []model.Connection        // connections whose client has not answered yet
-	clientProbeSent map[model.Connection]bool // connections whose client probe has passed the node's firewall
+	awaitingAnswer  []model.Connection        // connections whose client has not answered a probe yet
+	clientProbeSent map[model.Connection]bool // connections whose probe to the client has left the node
 	probeErr        error                     // result of the last sendProbes
-	completedRounds int                       // number of completed rounds
+	completedRounds int
 	reportResult    func([]model.Connection, error)
 }
 
 const (
-	// roundInterval is the time between two rounds. Linux answers a wrong ACK at most twice a second.
+	// roundInterval is the time between two rounds of probes. Linux answers an unexpected ACK at most twice a second.
 	roundInterval = 600 * time.Millisecond
 	// probeRounds is the number of rounds that send probes.
 	probeRounds = 5
-	// totalRounds is the number of rounds for which the rules stay, to catch late answers and retransmissions.
+	// totalRounds is how many rounds the reset rules stay in place. The rounds after the last probe catch late answers and
+	// retransmissions.
 	totalRounds = 16
 )
 
@@ -95,8 +96,8 @@ func (r *Resetter) List(services map[model.ServiceName]*model.Service, node *mod
 	return conntrack.ListConnections(r.cfg.Netns, services, node, r.cfg.Dataplane.HasFrontend, yield)
 }
 
-// CloseConnections closes connections and reports the outcome to done, as drainer.ConnTable describes. If it can only
-// delete a connection's flow, the client notices on its next write.
+// CloseConnections closes connections and reports the outcome to done; see drainer.ConnTable. If no TCP reset can be
+// sent, it only deletes the conntrack flow, and the client notices on its next write.
 func (r *Resetter) CloseConnections(connections []model.Connection, done func([]model.Connection, error)) error {
 	conn, err := nfnl.Open(r.cfg.Netns)
 	if err != nil {
@@ -104,7 +105,7 @@ func (r *Resetter) CloseConnections(connections []model.Connection, done func([]
 	}
 	defer conn.Close()
 
-	// Each batch is one transaction, for which Service changes and other calls have to wait.
+	// Limit the size of each nftables transaction, because Service updates have to wait for it.
 	const maxBatchSize = 1000
 	for chunk := range slices.Chunk(connections, maxBatchSize) {
 		err = errors.Join(err, r.closeBatch(conn, chunk, done))
@@ -127,7 +128,6 @@ func (r *Resetter) closeBatch(
 	finished, toReset, deleteErr := deleteFlows(conn, connections)
 	done(finished, nil)
 
-	// Without the rules, no reset can be sent.
 	if commitErr != nil {
 		r.reportProblem(commitErr)
 		done(toReset, commitErr)
@@ -138,7 +138,12 @@ func (r *Resetter) closeBatch(
 	}
 
 	// Send the first probes now, and leave the later rounds to Run.
-	batch := &resetBatch{connections: toReset, awaitingAnswer: toReset, clientProbeSent: map[model.Connection]bool{}, reportResult: done}
+	batch := &resetBatch{
+		connections:     toReset,
+		awaitingAnswer:  toReset,
+		clientProbeSent: map[model.Connection]bool{},
+		reportResult:    done,
+	}
 	r.runRound(batch)
 	r.reportProblem(batch.probeErr)
 
@@ -174,8 +179,8 @@ func deleteFlows(conn *nfnl.Conn, connections []model.Connection) (finished, toR
 // errNoAnswer is reported for a connection whose probes have left the node, but were never answered.
 var errNoAnswer = errors.New("the client did not answer the probes; it is gone, or a firewall drops them")
 
-// runRound sends a batch's probes, if it is still in its probe rounds, and checks for answers. After the last round, it
-// reports the remaining connections as failed.
+// runRound probes the batch's connections during the first probeRounds rounds, and checks for answers in every round.
+// After the last round, it reports the unanswered connections as failed.
 func (r *Resetter) runRound(b *resetBatch) {
 	if b.completedRounds < probeRounds {
 		b.probeErr = b.sendProbes(r.cfg.Netns)
@@ -200,7 +205,7 @@ func (r *Resetter) runRound(b *resetBatch) {
 	b.reportResult(unprobed, cmp.Or(b.probeErr, errNoAnswer))
 }
 
-// confirmResets passes the connections whose client has received a reset since the last call to b.done.
+// confirmResets finds the clients that were sent a reset since the last call, and reports their connections as closed.
 func (b *resetBatch) confirmResets(ns netns.NS) error {
 	if len(b.awaitingAnswer) == 0 {
 		return nil
@@ -220,7 +225,7 @@ func (b *resetBatch) confirmResets(ns netns.NS) error {
 		_, answered, err := conn.Element(d.family(), TableName, answeredSet, d.encodeKey())
 		firstErr = cmp.Or(firstErr, err)
 
-		// A firewall that drops the probe also drops the reset.
+		// If the firewall dropped the probe, it has dropped the reset too, so the client has not received it.
 		blocked := errors.Is(b.probeErr, errBlockedByFirewall) && !b.clientProbeSent[c]
 		if answered && !blocked {
 			confirmed = append(confirmed, c)
@@ -253,7 +258,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 	}
 
 	for {
-		// While there is work, wait for the next round. Otherwise wait for a new batch. The other channel stays nil.
+		// Wait for the next round if there is work, and otherwise for a new batch. A nil channel disables its select case.
 		var nextRound <-chan time.Time
 		var batchAdded wake.Signal
 		hasWork := r.runNextRound()
@@ -265,10 +270,12 @@ func (r *Resetter) Run(ctx context.Context) error {
 
 		select {
 		case <-ctx.Done():
-			return nil // the table's elements expire, and the next process removes it
+			// The reset tables may stay behind. That is harmless: their entries expire, and the next process deletes them.
+			return nil
 		case <-nextRound:
 		case <-batchAdded:
-			_ = wake.Sleep(ctx, roundInterval) // closeBatch has just run the first round; the next select notices cancellation
+			// closeBatch has just sent the first probes, so wait before the second round.
+			_ = wake.Sleep(ctx, roundInterval)
 		}
 	}
 }

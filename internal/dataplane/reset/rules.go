@@ -16,11 +16,11 @@ import (
 const TableName = "minato-reset"
 
 const (
-	// closingConnsSet holds both directions of each connection that is being reset.
+	// closingConnsSet holds the addresses and ports of each connection that is being reset, once for each direction.
 	closingConnsSet = "ended"
-	// answeredSet collects the directions of closingConnsSet in which a packet was rejected.
+	// answeredSet records which peers have answered a probe, and so were sent a reset.
 	answeredSet = "answered"
-	// answeredSetSize is the size of answeredSet. It exceeds both directions of all flows that a node tracks by default.
+	// answeredSetSize is more than twice the default size of the conntrack table, because a connection has two peers.
 	answeredSetSize = 1 << 22
 )
 
@@ -96,14 +96,14 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 		nfnl.Payload(nfnl.TransportHeader, 8, 4, reg), // acknowledgment number
 		nfnl.Cmp(nfnl.Equal, reg, []byte(probeSeqAck[4:])),
 	}
-	// One of our resets has the RST flag, and is the reply to a direction in closingConnsSet.
+	// Our own resets have the RST flag, and go back to the sender of a connection in closingConnsSet.
 	isOwnReset := slices.Concat(
 		nfnl.MatchTCPFlags(nfnl.RST, nfnl.NotEqual),
 		loadReverseTuple(header),
 		[]nfnl.Expr{nfnl.Lookup(closingConnsSet, reg)},
 	)
 
-	// The bitwise operation sets kubeRouterAllowMark, and keeps the other bits of the mark.
+	// Set kubeRouterAllowMark in the packet mark, and exempt the packet from conntrack.
 	markAndUntrack := []nfnl.Expr{
 		nfnl.Meta(nfnl.MetaMark, reg),
 		nfnl.Bitwise(reg, reg, nfnl.NativeU32(^uint32(kubeRouterAllowMark)), nfnl.NativeU32(kubeRouterAllowMark)),
@@ -114,8 +114,8 @@ func untrackRules(header nfnl.Header) [][]nfnl.Expr {
 	return [][]nfnl.Expr{slices.Concat(isProbe, markAndUntrack), slices.Concat(isOwnReset, markAndUntrack)}
 }
 
-// rejectRules returns the rules that answer a packet of a closed connection with a reset, and record its direction in
-// answeredSet. The kernel never answers a reset, so such a packet is only dropped.
+// rejectRules returns the rules that answer each packet of a closing connection with a TCP reset, and record its sender
+// in answeredSet. An incoming reset is only dropped, because the kernel never answers one.
 func rejectRules(header nfnl.Header) [][]nfnl.Expr {
 	reg := nfnl.R(0)
 
@@ -128,7 +128,7 @@ func rejectRules(header nfnl.Header) [][]nfnl.Expr {
 		[]nfnl.Expr{nfnl.Lookup(closingConnsSet, reg)},
 	)
 
-	// These are two rules, because a rule stops early if the set is full.
+	// Record and reject in separate rules, so that the reset is still sent when answeredSet is full.
 	record := slices.Concat(isAnswer, []nfnl.Expr{nfnl.CountInSet(answeredSet, reg)})
 	reject := slices.Concat(isAnswer, []nfnl.Expr{nfnl.Counter(), nfnl.RejectReset()})
 	return [][]nfnl.Expr{record, reject}

@@ -9,8 +9,8 @@ import (
 
 // This file lists the ways in which backends may interpret a path.
 
-// lenientPathForms interprets an unescaped path like the most lenient backends, which treat backslashes as separators and
-// ignore parameters after a semicolon. It returns two forms, because only some backends remove empty segments.
+// lenientPathForms interprets an unescaped path like the most lenient backends, which treat backslashes as separators
+// and ignore parameters after a semicolon. It returns two forms, because only some backends remove empty segments.
 func lenientPathForms(unescaped string) []string {
 	segments := strings.Split(strings.ReplaceAll(unescaped, "\\", "/"), "/")
 	for i, segment := range segments {
@@ -37,20 +37,19 @@ func unescapeRepeatedly(escaped string) string {
 	return escaped
 }
 
-// maxControlCharSequences limits the runs of control characters within a path. Each run adds alternative forms of the path, and
-// each form costs a lookup.
+// maxControlCharSequences limits how many separate sequences of control characters a path may contain. A backend may
+// cut the path at each of them, and every such form costs a lookup.
 const maxControlCharSequences = 4
 
 // unsafeCharPathForms returns the ways in which backends may interpret an unescaped path that contains backslashes or
 // control characters. A backend may keep control characters, strip them, or truncate the path at any of them.
 func unsafeCharPathForms(unescaped string) ([]string, error) {
-	// Split the path at its control characters.
 	pieces := strings.FieldsFunc(unescaped, isControl)
 	if len(pieces) > maxControlCharSequences+1 || hasDotSegment(unescaped) {
 		return nil, ErrAmbiguousPath
 	}
 
-	// Joining the first pieces yields the path truncated at a control character. Joining all yields it stripped of them.
+	// Add the path as cut off at each control character. The last variant is the whole path without control characters.
 	variants := []string{unescaped}
 	for n := range pieces {
 		variants = append(variants, strings.Join(pieces[:n+1], ""))

@@ -15,7 +15,7 @@ import (
 type Backend struct {
 	Pool   PoolName
 	Weight int       // the backend's share is Weight divided by Rule.TotalWeight
-	Source ObjectRef // the object that refers to the pool, which may differ from the rule's source
+	Source ObjectRef // the object that names the backend; may differ from Rule.Source
 	// ErrorStatus is the HTTP status that requests get because the backend reference is invalid. It is 0 for a valid one.
 	ErrorStatus int
 	// Fallback receives the backend's requests while Pool has no ready endpoint. If it is nil, those requests fail.
@@ -23,7 +23,7 @@ type Backend struct {
 	Policy   *model.RoutePolicy // per-backend filters, applied after the rule's filters; may be nil
 }
 
-// Mirror is a pool that receives a copy of Weight out of every Total requests.
+// Mirror sends a copy of some requests to another pool: Weight out of every Total.
 type Mirror struct {
 	Pool          PoolName
 	Weight, Total int
@@ -200,8 +200,8 @@ func (n PoolName) String() string {
 // ServicePort returns the port's name if it is set, and its number otherwise.
 func (n PoolName) ServicePort() string { return cmp.Or(n.PortName, strconv.Itoa(int(n.Port))) }
 
-// Compare orders pool names, by Service first. Each lookup calls it many times and the Service nearly always decides,
-// so the other fields are compared only if needed.
+// Compare orders pool names, by Service first. It is called many times per lookup, so it compares the other fields only
+// if the Services are equal.
 func (n PoolName) Compare(other PoolName) int {
 	if c := strings.Compare(n.Service.Namespace, other.Service.Namespace); c != 0 {
 		return c

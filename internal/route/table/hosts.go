@@ -24,7 +24,6 @@ type HostMap[V any] struct {
 	multiLabelWildcards Map[string, V] // multi-label wildcards, by HostPattern.mapKey
 }
 
-// mapFor returns the map that stores patterns of p's kind.
 func (h *HostMap[V]) mapFor(p HostPattern) *Map[string, V] {
 	if p.MultiLabel && strings.HasPrefix(p.Name, "*") {
 		return &h.multiLabelWildcards
@@ -77,7 +76,8 @@ func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (zero V)
 			return v
 		}
 
-		// A wildcard is stored under its suffix, such as ".example.com". An ordinary one matches exactly one label.
+		// Wildcards are stored under their suffix, such as ".example.com". First try the wildcard that matches exactly one
+		// label.
 		suffix := trimFirstLabel(name)
 		if suffix != "" {
 			if v, ok := h.patterns.Get(suffix); ok && accept(v) {
@@ -85,7 +85,7 @@ func (h *HostMap[V]) findMostSpecific(name string, accept func(V) bool) (zero V)
 			}
 		}
 
-		// A multi-label wildcard may match any suffix. suffix[1:] skips the leading dot, to get to the next one.
+		// Then try the wildcards that match several labels, from the longest suffix to the shortest.
 		for ; suffix != "" && !h.multiLabelWildcards.Empty(); suffix = trimFirstLabel(suffix[1:]) {
 			if v, ok := h.multiLabelWildcards.Get(suffix); ok && accept(v) {
 				return v

@@ -15,7 +15,7 @@ type Rules struct {
 
 // pathIndex finds the rules that may match a path. It stores positions in Rules.ordered, in ascending order.
 type pathIndex struct {
-	byPath      map[string][]int // keyed by Match.Path, which is a prefix of every path that the rule matches
+	byPath      map[string][]int // rules by their path or path prefix
 	pathLengths []int            // the distinct lengths of the keys of byPath, ascending
 	regexRules  []int            // rules with a regular expression, which may match any path
 }
@@ -58,8 +58,8 @@ func (r Rules) FirstMatch(path string, vars Variables) *Rule {
 		return nil
 	}
 
-	// Find the lowest position of a matching rule among the candidates from the index. Each list of positions is
-	// ascending, so tryRules stops at the first match, or when it can no longer improve on best.
+	// Find the first matching rule among the candidates from the index. Each candidate list is in rule order, so tryRules
+	// stops at its first match, or once it is past the best match so far.
 	best := len(r.ordered)
 	tryRules := func(positions []int) {
 		for _, pos := range positions {

@@ -30,7 +30,7 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 		if !strings.HasSuffix(rule.OriginalPath, "/") {
 			return best, nil // ingress-nginx also generates an exact location for a Prefix path
 		}
-		rule = nil // in nginx, "/a/" does not match "/a"
+		rule = nil // the rule was written as "/a/", which in nginx does not match the request "/a"
 	}
 
 	// nginx redirects "/a" to the location "/a/", unless "/a" is a prefix location itself.
@@ -47,7 +47,8 @@ func findDestination(locations []model.SnippetLocation, rule *Rule, path string)
 		}
 	}
 
-	// Try the regular expressions in order. Some locations rank after the rule's own expression, and so lose to it.
+	// Try the regular expression locations in order. If the rule is a regular expression too, skip the locations that
+	// nginx would try after it.
 	ruleIsRegex := rule != nil && rule.Type == model.PathRegex
 	for i := range locations {
 		loc := &locations[i]
@@ -92,8 +93,8 @@ func (r *Rule) hasPath(pathType model.PathType, path string) bool {
 	return r != nil && r.Type == pathType && r.Path == path
 }
 
-// locationOutranksRule reports whether a prefix location is longer than the prefix of a rule, which may be nil. nginx
-// rejects two locations with the same prefix. Here the location wins such a tie if it affects how requests are handled.
+// locationOutranksRule reports whether a snippet's prefix location wins over rule, which may be nil. The longer prefix
+// wins. If both are equally long, which nginx would reject, the location wins unless it has no effect on requests.
 func locationOutranksRule(loc *model.SnippetLocation, rule *Rule) bool {
 	if rule == nil || rule.Type == model.PathRegex {
 		return true
@@ -101,7 +102,7 @@ func locationOutranksRule(loc *model.SnippetLocation, rule *Rule) bool {
 
 	ruleLength := len(rule.Path)
 	if rule.Type == model.PathPrefix {
-		ruleLength++ // count the trailing slash
+		ruleLength++ // nginx writes the Prefix path "/a" as the location "/a/"
 	}
 	if len(loc.Path) != ruleLength {
 		return len(loc.Path) > ruleLength

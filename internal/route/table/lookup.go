@@ -16,7 +16,7 @@ type Request struct {
 	Path Path
 }
 
-// Variables looks up the other parts of a request by their variable names in a model.Template. It is not a field of
+// Variables returns the value of a request variable by its nginx name, such as "http_cookie". It is not a field of
 // Request, because a closure in that struct would escape to the heap.
 type Variables = func(name string) string
 
@@ -33,15 +33,15 @@ type Result struct {
 	Rule *Rule // if nil, the request gets a 404, or a 421 if Misdirected is set
 	// Misdirected means that the host is not served on this connection, so the client must open another one.
 	Misdirected bool
-	// SnippetRule is the rule at which snippets started to run, or nil if none ran. They may have read variables that
-	// depend on that rule's Controller, or on the client certificate.
+	// SnippetRule is the rule whose nginx snippets ran for the request, or nil if none ran. If it is set, the result may
+	// depend on that rule's ProxyConfig and on the client certificate.
 	SnippetRule *Rule
-	Unmatched   *Rule          // the host's Unmatched rule; applies only if Rule is nil
+	Unmatched   *Rule          // checks to run before the 404 if Rule is nil
 	TLSSettings *model.HostTLS // the host's TLS requirements, which apply even if Rule is nil; may be nil
 
-	partitionNamespace string // OwnerNamespace of the chosen partition; empty if the host has no Partitions
-	hasNativeVariant   bool   // the host has a NativeVariant
-	hasTLS             bool   // Rule's namespace configures TLS for Rule's host, or for a more specific matching host
+	partitionNamespace string // the namespace whose rules were used, if several share the host
+	hasNativeVariant   bool   // the host also has rules with minato's own path matching
+	hasTLS             bool   // Rule's namespace configures TLS for the request's host
 }
 
 // RedirectsToHTTPS reports whether the request is redirected to HTTPS if it arrived over plain HTTP.
@@ -72,8 +72,8 @@ func (p *Port) Lookup(req Request, vars Variables) Result {
 		return Result{Rule: p.HealthRule}
 	}
 
-	// Access control must not be bypassed, so repeat the lookup with the other ways to interpret the path, and with
-	// minato's own path semantics. The strictest result wins. If ok is false, result rejects the request as ambiguous.
+	// Repeat the lookup for each way in which a backend may interpret the path, and with minato's own path matching
+	// instead of ingress-nginx's. The strictest result wins, so that access control cannot be bypassed.
 	hasNativeVariant := result.hasNativeVariant // saved, because the next step may replace result
 	ok := listener.checkAlternativePaths(&result, &req, ruleSelector{}, vars)
 	if ok && hasNativeVariant && cmp.Or(result.Rule, p.Fallback) != nil {
@@ -111,7 +111,7 @@ func (p *Port) applyFallback(result *Result, req *Request, vars Variables) {
 		return
 	}
 
-	// Snippets run as part of a host's lookup, so build a listener whose only rule is the fallback.
+	// Only matchPath runs snippets, so wrap the fallback rule in a temporary host and listener.
 	host := &Host{Rules: NewRules(p.Fallback)}
 	listener := Listener{Hosts: HostMap[*Host]{}.With(HostPattern{}, host)}
 	fallback := listener.matchPath(req, req.Path.Normalized, ruleSelector{}, vars)
@@ -123,8 +123,8 @@ func (p *Port) applyFallback(result *Result, req *Request, vars Variables) {
 
 // ruleSelector selects which rules of a host a lookup uses.
 type ruleSelector struct {
-	useNativeVariant   bool   // use Host.NativeVariant, if there is one
-	partitionNamespace string // OwnerNamespace of the partition to use; if empty, the path decides
+	useNativeVariant   bool   // match paths as minato does, not as ingress-nginx does
+	partitionNamespace string // whose rules to use on a shared host; if empty, the path decides
 }
 
 // checkNativeVariant repeats the lookup with minato's own path semantics instead of those of ingress-nginx, and keeps
@@ -132,7 +132,7 @@ type ruleSelector struct {
 func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variables) bool {
 	lookup := func(selector ruleSelector) Result {
 		other := l.matchPath(req, req.Path.Normalized, selector, vars)
-		l.checkAlternativePaths(&other, req, selector, vars) // a rejection is the strictest result
+		l.checkAlternativePaths(&other, req, selector, vars) // any rejection is stored in other
 		return other
 	}
 
@@ -145,7 +145,7 @@ func (l *Listener) checkNativeVariant(result *Result, req *Request, vars Variabl
 		return true
 	}
 
-	// The two variants chose different namespaces. Compare both variants again, only within the namespace that won.
+	// The two lookups ended in different namespaces. Repeat both within the namespace of the stricter result.
 	*result = lookup(ruleSelector{partitionNamespace: result.partitionNamespace})
 	native = lookup(ruleSelector{useNativeVariant: true, partitionNamespace: result.partitionNamespace})
 	return result.keepStricter(native)
@@ -164,7 +164,8 @@ func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector 
 		})
 	}
 
-	// Snippets see the normalized $request_uri here, but in nginx they see it as the client sent it. Check both.
+	// The first lookup gave snippets a normalized $request_uri, but nginx passes it as the client sent it. Try that form
+	// too.
 	if result.readsRequestURI() && vars(RawRequestURIVariable) != vars("request_uri") {
 		result.keepStricter(matchWithURI(req.Path.Normalized, vars(RawRequestURIVariable)))
 	}
@@ -178,7 +179,8 @@ func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector 
 			continue
 		}
 
-		// The path has an escaped backslash or control character, so an alternative must lead to the same rule.
+		// Backends disagree about escaped backslashes and control characters, so every interpretation must match the same
+		// rule.
 		if !result.requireSameRule(other) {
 			return false
 		}
@@ -194,7 +196,6 @@ func (l *Listener) checkAlternativePaths(result *Result, req *Request, selector 
 	return true
 }
 
-// readsRequestURI reports whether a snippet read $request_uri to produce the result.
 func (r *Result) readsRequestURI() bool {
 	return r.Rule != nil && r.Rule.SnippetResult != nil && r.Rule.SnippetResult.readsRequestURI
 }
@@ -207,8 +208,8 @@ func (p *Port) isHealthProbe(req Request, matched *Rule) bool {
 	if matched == nil {
 		return true
 	}
-	// As in nginx, a regular expression or a path that is at least as long wins over HealthRule. So does every rule of an
-	// IngressClass that minato has not taken over from another controller.
+	// The health check replaces only a rule that came from ingress-nginx. As in nginx, that rule still wins if it is a
+	// regular expression, or if its path is at least as long.
 	return matched.Controller.IsTakenOver() && matched.Type != model.PathRegex &&
 		len(matched.Path) < len(p.HealthRule.Path)
 }
@@ -218,7 +219,7 @@ func (l *Listener) ForwardsStreams() bool { return l.Spec != nil && l.Spec.Proto
 
 // matchPath finds the rule for one interpretation of the request's path, and runs its snippets.
 func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, vars Variables) (result Result) {
-	var buf [3]*TLSEntry // room for the exact name, its wildcard and the catch-all host
+	var buf [3]*TLSEntry // avoids an allocation: one entry each for the exact, wildcard and catch-all host
 	tlsEntries := buf[:0]
 
 	// Visit the matching hosts, most specific first. The callback fills in result, and returns true to end the search.
@@ -238,7 +239,7 @@ func (l *Listener) matchPath(req *Request, path string, selector ruleSelector, v
 		}
 
 		result.Rule = host.Rules.FirstMatch(path, vars)
-		// The TLS entries of the more specific hosts that were already visited count too.
+		// TLS may also be configured on a more specific host that had no matching rule, so check all hosts visited so far.
 		result.hasTLS = slices.ContainsFunc(tlsEntries, func(t *TLSEntry) bool {
 			return t.ForNamespace(host.OwnerNamespace) != nil
 		})
@@ -264,7 +265,6 @@ func (p *Port) Listener(name string) *Listener {
 	return p.Listeners.findMostSpecific(name, func(*Listener) bool { return true })
 }
 
-// findHost returns the most specific host for name that satisfies accept, or nil if there is none.
 func (p *Port) findHost(name string, accept func(*Host) bool) *Host {
 	if l := p.Listener(name); l != nil {
 		return l.Hosts.findMostSpecific(name, accept)
@@ -287,9 +287,9 @@ func (p *Port) ServesHost(name string) bool {
 	return h != nil && h.Name != ""
 }
 
-// HostTLS returns the TLS entry of the most specific host for a server name, or nil if there is none. Only entries that
-// apply to the namespace that receives the name's requests count. As an exception, the entry of any rule without a host
-// can substitute for a missing default certificate.
+// HostTLS returns the TLS entry of the most specific host for a server name, or nil if there is none. It ignores
+// entries that do not apply to the namespace that serves the name. Only if there is no default certificate, it falls
+// back to the entry of an Ingress that has rules without a host.
 func (p *Port) HostTLS(sni string) *TLSEntry {
 	serving := p.Host(sni)
 	hasDefault := p.DefaultCertificate(sni) != nil
@@ -298,8 +298,8 @@ func (p *Port) HostTLS(sni string) *TLSEntry {
 	var entry, substitute *TLSEntry
 	p.findHost(sni, func(h *Host) bool {
 		switch {
-		case h.Name == "" && hasDefault: // the catch-all host
-			// The default certificate takes precedence.
+		case h.Name == "" && hasDefault:
+			// Ignore the catch-all host, because the default certificate takes precedence over it.
 		case serving == nil:
 			entry = h.TLS
 		default:
@@ -314,8 +314,8 @@ func (p *Port) HostTLS(sni string) *TLSEntry {
 	return cmp.Or(entry, substitute)
 }
 
-// substituteForDefaultCert returns the first TLS entry of h that may substitute for a missing default certificate, or nil. serving
-// is the host that handles the requests.
+// substituteForDefaultCert returns a TLS entry of h to use when there is no default certificate, or nil. The entry must
+// come from an Ingress with rules without a host. serving is the host that handles the requests.
 func (h *Host) substituteForDefaultCert(serving *Host) *TLSEntry {
 	for entry := h.TLS; entry != nil; entry = entry.Next {
 		if h.Name == "" || (serving.Name == "" && entry.AnyHost) {
@@ -334,8 +334,8 @@ func (p *Port) Certificate(sni string) *model.Certificate {
 	return p.DefaultCertificate(sni)
 }
 
-// DefaultCertificate returns the certificate to use for a server name whose host has none: the default of the host's
-// class, or else the listener's certificate. It returns nil if there is neither.
+// DefaultCertificate returns the certificate for a server name that has none of its own. That is the default
+// certificate of its IngressClass, or else the listener's. It returns nil if there is neither.
 func (p *Port) DefaultCertificate(sni string) *model.Certificate {
 	if h := p.Host(sni); h != nil && h.DefaultCertificate != nil {
 		return h.DefaultCertificate

@@ -15,7 +15,8 @@ type Match struct {
 	// it is the expression as shown to users.
 	Path   string
 	Regexp *regexp.Regexp // set only with PathRegex
-	// Backtracking is set if RE2 does not support the expression. Regexp then matches a superset of its paths.
+	// Backtracking is set if the expression needs features that RE2 lacks, such as lookahead. Regexp is then only a quick
+	// filter that matches at least the same paths.
 	Backtracking model.Regexp
 	Conditions   []Condition // all must be met
 }
@@ -47,7 +48,8 @@ func (m *Match) MatchesPath(path string) bool {
 		if m.Backtracking == nil {
 			return true
 		}
-		// An error counts as a match, so that no later rule gets the request. Lookup then rejects it.
+		// If matching fails with an error, treat it as a match, so that no later rule gets the request. Lookup then answers
+		// with status 500.
 		groups, err := m.Backtracking.Groups(path)
 		return groups != nil || err != nil
 	}

@@ -2,8 +2,9 @@ package table
 
 import "slices"
 
-// selectPartition returns the partition that belongs to namespace. If there is none, it chooses one by the request's
-// normalized path. If the request has unsafe escapes, it uses path instead, which may be an alternative form.
+// selectPartition returns the rules of one of the namespaces that share the host. It uses namespace if that has rules
+// here, and otherwise the namespace that best matches the request's normalized path. Only if the request contains an
+// escaped backslash or control character is path matched instead.
 func (h *Host) selectPartition(namespace string, req *Request, path string, vars Variables) *Host {
 	for _, partition := range h.Partitions {
 		if partition.OwnerNamespace == namespace {
@@ -17,8 +18,8 @@ func (h *Host) selectPartition(namespace string, req *Request, path string, vars
 	return h.partitionFor(req.Path.Normalized, vars)
 }
 
-// partitionFor returns the partition whose rule for path has the highest rank. If no rule matches, it prefers the first
-// partition with a server snippet, which may still answer the request.
+// partitionFor returns the rules of the namespace that has the best match for path. If no rule matches, it prefers the
+// first namespace with a server snippet, which may still answer the request.
 func (h *Host) partitionFor(path string, vars Variables) *Host {
 	chosen := h.Partitions[0]
 	var best *Rule
@@ -34,8 +35,8 @@ func (h *Host) partitionFor(path string, vars Variables) *Host {
 	return chosen
 }
 
-// ComparePartitions compares the ranks of two rules from different partitions of a host. The first element counts only
-// if it is non-zero in both ranks.
+// ComparePartitions compares the ranks of two rules from different namespaces of a host. Element 0 orders regular
+// expression paths as ingress-nginx does, and is ignored unless both rules have it.
 func (r Rank) ComparePartitions(other Rank) int {
 	if r[0] == 0 || other[0] == 0 {
 		return slices.Compare(r[1:], other[1:])

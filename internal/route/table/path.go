@@ -17,13 +17,13 @@ type Path struct {
 	// Normalized is the form that rules match: unescaped, and without ".", ".." or empty segments. Only "%", "/",
 	// backslashes and control characters stay escaped within a segment.
 	Normalized string
-	// Escaped is the form that backends receive: the same segments as the client escaped them, and the empty segments
-	// between them.
+	// Escaped is the form that backends receive. It has "." and ".." resolved, but keeps the client's escaping and any
+	// double slashes after the first segment.
 	Escaped string
 	// Alternatives lists the other ways in which backends may interpret Escaped, in the form that rules match.
 	Alternatives []string
 	// HasUnsafeEscapes is true if the path contains an escaped backslash or control character. Alternatives may then
-	// contain these characters unescaped. Use them only to check that they match the same rule, never to build a path.
+	// contain these characters unescaped, so they must never be sent to a backend.
 	HasUnsafeEscapes bool
 }
 
@@ -95,8 +95,8 @@ func resolveSegments(segments []string) (normalized, original []string, err erro
 	return normalized, original, nil
 }
 
-// addAlternatives sets Alternatives to the other ways in which backends may interpret the path, and sets
-// HasUnsafeEscapes. unmerged is the normalized path with its empty segments.
+// addAlternatives fills in p.Alternatives and p.HasUnsafeEscapes. unmerged is the normalized path before double slashes
+// were merged.
 func (p *Path) addAlternatives(unmerged string) error {
 	unescapedOnce, _ := url.PathUnescape(p.Escaped) // as nginx interprets it
 	unescapedFully := unescapeRepeatedly(p.Escaped)
@@ -156,7 +156,6 @@ func escapeUnsafe(text, extra string) string {
 	return escapeIf(text, func(c byte) bool { return isUnsafeChar(rune(c)) || strings.IndexByte(extra, c) >= 0 })
 }
 
-// escapeIf percent-encodes the bytes of text for which shouldEscape returns true.
 func escapeIf(text string, shouldEscape func(byte) bool) string {
 	var b strings.Builder
 	copied := 0
@@ -192,10 +191,10 @@ func isNormalizedPath(path string) bool {
 // NormalizeRulePath converts the path of a rule to the form of Path.Normalized. Unless exact is set, the path is a
 // prefix and loses its trailing slash.
 //
-// A path with unsafe escapes is returned together with ErrAmbiguousPath. The alternative forms of its requests match
-// other rules, so its own rule can only make those requests fail.
+// If the path contains a backslash or control character, it is returned together with ErrAmbiguousPath. Backends
+// interpret such a path in different ways, so Lookup would reject the requests that match the rule.
 func NormalizeRulePath(written string, exact bool) (string, error) {
-	// Users write paths unescaped, but a valid escape has the same meaning as in a request.
+	// A valid escape such as "%20" is decoded, as in a request. If the path has any other "%", take all of them literally.
 	if _, err := url.PathUnescape(written); err != nil {
 		written = strings.ReplaceAll(written, "%", "%25")
 	}

@@ -21,7 +21,6 @@ func (r *Rule) RestrictsAccess() bool { return r.BlocksAll() || r.Policy.Restric
 // AtLeastAsStrict reports whether r is certain to reject every request that other rejects.
 func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 	a, b := r.Policy.Access, other.Policy.Access
-	// The simple cases: one rule blocks everything or nothing, or both have the same access control.
 	switch {
 	case r.BlocksAll() || !other.RestrictsAccess():
 		return true
@@ -31,8 +30,8 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 		return true
 	}
 
-	// Otherwise r must make each check that other makes, at least as strictly. With SatisfyAny, a client could skip
-	// checks.
+	// Otherwise r must have each of other's checks, at least as strict. r must not use "satisfy any", which lets a client
+	// pass just one check.
 	coversAllowlist := len(b.Allow) == 0 || (len(a.Allow) > 0 && model.PrefixesCover(b.Allow, a.Allow))
 	coversBasicAuth := b.Basic == nil ||
 		(a.Basic != nil && r.Source.Namespace == other.Source.Namespace && a.Basic.Secret == b.Basic.Secret)
@@ -43,7 +42,8 @@ func (r *Rule) AtLeastAsStrict(other *Rule) bool {
 }
 
 // externalAuthAtLeastAsStrict reports whether a is at least as strict as b. Both must send the same request to the
-// authentication server, and a must not let clients set a header that b takes from that server's response.
+// authentication server. Also, a must take all the headers from the response that b takes, so that clients cannot forge
+// them.
 func externalAuthAtLeastAsStrict(a, b *model.ExternalAuth) bool {
 	sameRequest := a.Host == b.Host && a.HTTPS == b.HTTPS && a.Method == b.Method && slices.Equal(a.Path, b.Path) &&
 		reflect.DeepEqual(a.RequestHeaders, b.RequestHeaders) && reflect.DeepEqual(a.Filter, b.Filter)
@@ -98,8 +98,8 @@ func (r *Result) keepStricter(other Result) bool {
 	return true
 }
 
-// requireSameRule checks that other has the same rule as r, and no stricter access control. Otherwise it rejects the
-// request and returns false.
+// requireSameRule checks that another interpretation of the path gave the same rule as r, without stricter access
+// control. If not, it turns r into a 400 response and returns false.
 func (r *Result) requireSameRule(other Result) bool {
 	same := r.Rule.SameLocation(other.Rule) && (other.Rule == nil || r.Rule.AtLeastAsStrict(other.Rule))
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
@@ -115,8 +115,9 @@ func (r *Result) rejectAsAmbiguous(other Result) {
 	r.SnippetRule = cmp.Or(r.SnippetRule, other.SnippetRule)
 }
 
-// stricterResult chooses between the results for two interpretations of a path. A rule with access control wins even if
-// only some backends would interpret the request as its path. ok is false if neither result is safe to use.
+// stricterResult returns the result with the stricter access control, given the results for two interpretations of a
+// path. The stricter one wins even if few backends would interpret the path that way. ok is false if neither result is
+// safe to use.
 func stricterResult(first, other Result) (stricter Result, ok bool) {
 	a, b := first.Rule, other.Rule
 	// Keep the first result if the other rule adds no restriction.
@@ -127,13 +128,14 @@ func stricterResult(first, other Result) (stricter Result, ok bool) {
 		return first, true
 	}
 
-	// After a rewrite or a proxy_pass, the backend's path would depend on which interpretation was chosen.
+	// If either result rewrites the path or uses proxy_pass, the backend would get a different path depending on the
+	// choice. Reject the request, unless the other rule blocks it anyway.
 	firstRewritten := a != nil && a.SnippetResult != nil && a.SnippetResult.Rewritten
 	if !b.BlocksAll() && (firstRewritten || b.isReroutedAfterSnippets()) {
 		return Result{}, false
 	}
 
-	// Use the other result, unless each rule rejects requests that the other one admits.
+	// Use the other result if it is at least as strict. Otherwise neither rule covers the checks of the other.
 	if a == nil || b.AtLeastAsStrict(a) {
 		return other, true
 	}
@@ -147,7 +149,6 @@ func (r *Rule) isReroutedAfterSnippets() bool {
 	return result != nil && (result.Rewritten || len(r.Rewrite) > 0 || result.ProxyPass != nil)
 }
 
-// isBlockedByHeader reports whether a header of the request matches one of the rule's HeaderDenyRules.
 func (r *Rule) isBlockedByHeader(vars Variables) bool {
 	for _, block := range r.HeaderDenyRules {
 		// Check both the header's first value, and all its values joined together.

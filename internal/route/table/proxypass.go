@@ -107,7 +107,7 @@ func setServerProxyPassDefaults(policy *model.RoutePolicy, pass *model.ProxyPass
 		return
 	}
 
-	// Like nginx's default proxy_redirect, map the server's URL back to the location's prefix.
+	// Like nginx's default proxy_redirect, replace the proxy_pass URL in Location headers with the location's prefix.
 	if pass.Path == "" || prefix == "" {
 		prefix = "/"
 	}
@@ -117,8 +117,9 @@ func setServerProxyPassDefaults(policy *model.RoutePolicy, pass *model.ProxyPass
 	}
 }
 
-// setProxyPassHeaders replaces all request headers of policy, as a single proxy_set_header does in nginx. The old
-// headers are removed from the request, because the server may trust them and they must not come from the client.
+// setProxyPassHeaders replaces the request headers that policy sets, because in nginx one proxy_set_header cancels all
+// inherited ones. The canceled headers are also stripped from the request: the server may trust them, so the client
+// must not supply them.
 func setProxyPassHeaders(policy *model.RoutePolicy, pass *model.ProxyPass, headers []model.Header) {
 	policy.Host = model.Template{{Literal: pass.Authority}}
 	policy.RequestHeaders = slices.Clone(policy.RequestHeaders)
@@ -135,7 +136,8 @@ func setProxyPassHeaders(policy *model.RoutePolicy, pass *model.ProxyPass, heade
 	}
 }
 
-// needsSlashRedirect reports whether nginx redirects path to loc, a proxy_pass location for path plus a trailing slash.
+// needsSlashRedirect reports whether nginx would redirect path by appending a slash. It does so for the request "/a" if
+// loc is the location "/a/" and has a proxy_pass.
 func needsSlashRedirect(loc *model.SnippetLocation, path string) bool {
 	return loc.ProxyPass != nil && loc.Type != model.PathRegex && len(loc.Path) == len(path)+1 &&
 		strings.TrimSuffix(loc.Path, "/") == path

@@ -16,16 +16,16 @@ type Rule struct {
 	Source       ObjectRef
 	Index        int    // position in spec.rules of a Gateway API route
 	Host         string // the Name of the Host that contains the rule
-	MainHost     string // the host that Host is an alias of; empty if Host is not an alias
+	MainHost     string // if Host is a server alias, the host that it stands for
 	OriginalPath string // the path as written in Source
 	Rank         Rank   // set only for Gateway API routes, and for rules in Host.Partitions
 	IsDefault    bool   // the rule serves requests that match no other rule of its host, and is shown as "default"
 	// Passthrough is true if the rule forwards whole TLS connections instead of requests.
 	Passthrough bool
 
-	// ResponseBlocksAccess is true if the proxy's own response is meant to keep requests from the backends. Examples are
-	// "return 403" for /metrics, and a rule without a valid backend. It is false for a redirect that a compiler adds for
-	// convenience.
+	// ResponseBlocksAccess is true if the rule answers requests itself in order to keep them from the backends, as "return
+	// 403" for /metrics does. It is also true for a rule without a valid backend, but not for a redirect that minato adds
+	// for convenience.
 	ResponseBlocksAccess bool
 	// FailClosedReason is set if Source asks for protection that minato cannot provide. It explains why all requests get
 	// a 503.
@@ -33,16 +33,17 @@ type Rule struct {
 	HeaderDenyRules  []model.HeaderDenyRule // requests that match any of these get a 403
 
 	Policy *model.RoutePolicy // never nil; shared between rules
-	// Controller holds the settings of Source's class. It is nil unless that class was taken over or has parameters.
+	// Controller holds the settings of the rule's class. They come from the class's parameters, or from the ingress-nginx
+	// controller that minato replaces. It is nil if there are neither.
 	Controller *model.ProxyConfig
 	// Rewrite is the template of the path sent to the backend, and may refer to the groups of Regexp. If it is empty, the
-	// path is unchanged. Policy.Rewrite only records what Source asked for.
+	// path is unchanged. The proxy uses this field; Policy.Rewrite only records what the user configured.
 	Rewrite    model.Template
 	CookiePath string // Path attribute of the session affinity cookie
 	HSTS       string // Strict-Transport-Security header of HTTPS responses; empty to send none
 
-	// ServerBlock represents the nginx server block around the rule. It is nil unless the snippet of that block has steps
-	// or locations.
+	// ServerBlock holds the nginx server snippet of the rule's host. It is nil if that snippet has no directives to run
+	// and no location blocks.
 	ServerBlock   *Rule
 	SnippetResult *SnippetResult // set only in the copy of a rule that Lookup returns after running snippets
 
@@ -144,7 +145,7 @@ func (r *Rule) RewritePath(path Path) (Path, error) {
 	}
 
 	groups := r.CaptureGroups(path)
-	if groups == nil && r.Regexp != nil { // only an alternative form of the path matched this rule
+	if groups == nil && r.Regexp != nil { // the rule was chosen for another interpretation of the path
 		return Path{}, ErrAmbiguousPath
 	}
 
@@ -200,7 +201,7 @@ func (r *Rule) ApplyPathChange(path Path, change *model.PathModifier) string {
 		rest := path.Escaped
 		for range strings.Count(r.Path, "/") {
 			rest = strings.TrimLeft(rest, "/")
-			rest = rest[strings.IndexByte(rest+"/", '/'):] // drop one segment; the extra "/" ends the last one
+			rest = rest[strings.IndexByte(rest+"/", '/'):] // drop one segment; the appended "/" covers the last segment
 		}
 		changed = strings.TrimSuffix(changed, "/") + rest
 	}

@@ -16,7 +16,8 @@ import (
 //	                           ▲                      │
 //	                           └─ path was rewritten ─┘
 //
-// The result is an ordinary rule, so the proxy, explain and the check for ambiguous paths all see the same outcome.
+// The result is an ordinary rule, so the proxy, `minato explain` and the check for ambiguous paths all see the same
+// outcome.
 
 // maxLocationSearches is how many times nginx repeats the location search after rewrites.
 const maxLocationSearches = 10
@@ -111,8 +112,8 @@ func (r *snippetRunner) run(vars Variables) (*Rule, error) {
 	return nil, errSnippetLimit
 }
 
-// searchLocation finds the destination for the current path. It also checks the alternatives of a rewritten path,
-// because Lookup checks only the alternatives of the client's path.
+// searchLocation finds the rule or location block for the current path. If a snippet has rewritten the path, it also
+// checks how else a backend may interpret the new path, because Lookup does that only for the client's path.
 func (r *snippetRunner) searchLocation(vars Variables, locations []model.SnippetLocation) (destination, error) {
 	find := func(path string) (destination, error) {
 		return findDestination(locations, r.host.Rules.FirstMatch(path, vars), path)
@@ -131,8 +132,8 @@ func (r *snippetRunner) searchLocation(vars Variables, locations []model.Snippet
 	return dest, err
 }
 
-// mayBypassAccessControl reports whether serving a request at d could bypass access control. other is the destination for an
-// alternative form of the same path.
+// mayBypassAccessControl reports whether serving a request at d could bypass access control. other is the destination
+// for an alternative form of the same path.
 func (d destination) mayBypassAccessControl(other destination) bool {
 	switch {
 	case other.location != d.location: // location blocks cannot be compared, so assume the worst
@@ -181,8 +182,8 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 		return nil, err
 	}
 
-	// The rewrite-target and redirect annotations act as the last steps of the location. If one applies, it cancels a new
-	// search that a snippet's rewrite has asked for, and uses the capture groups of the current path.
+	// ingress-nginx runs its rewrite-target and redirect annotations after the snippet. If they apply, they handle the
+	// request here, even if the snippet has rewritten the path. They use the capture groups of the current path.
 	hasAnnotationStep := len(rule.Rewrite) > 0 || rule.Policy.StaticResponse != nil
 	if !stopped && hasAnnotationStep && rule.MatchesPath(r.Path.Normalized) {
 		r.needsLocationSearch = false
@@ -196,11 +197,12 @@ func (r *snippetRunner) runRule(vars Variables) (*Rule, error) {
 		return nil, nil
 	}
 
-	// Build the rule for this request from the outcome of the steps.
 	result := r.deriveRule(rule, settings)
-	hasCORSOutsideIf := r.lastTrueIf != nil && rule.Controller != nil && result.Policy.CORS != nil
-	if hasCORSOutsideIf && vars("request_method") != "OPTIONS" {
-		result.Policy.CORS = nil // ingress-nginx sets these headers in an earlier "if", and only the last one applies
+	// ingress-nginx sets the CORS headers in an "if" block before the snippet. nginx applies only the last "if" that was
+	// true, so one in the snippet discards them.
+	snippetIfHidesCORS := r.lastTrueIf != nil && rule.Controller != nil && result.Policy.CORS != nil
+	if snippetIfHidesCORS && vars("request_method") != "OPTIONS" {
+		result.Policy.CORS = nil
 	}
 	// The steps ended early, so the rewrite-target annotation was never reached.
 	if stopped {
@@ -218,7 +220,7 @@ func (r *snippetRunner) captureRuleGroups() error {
 	switch {
 	case r.rule.Backtracking != nil:
 		groups, err := r.rule.Backtracking.Groups(r.Path.Normalized)
-		if err != nil || groups == nil { // without a match, the rule was only chosen because matching took too long
+		if err != nil || groups == nil { // nil groups mean that MatchesPath chose the rule after a timeout
 			return errSnippetLimit
 		}
 		r.storeGroups(groups, r.rule.Backtracking.Names(), textIsPath)
@@ -266,7 +268,7 @@ func skipExternalAuth(policy *model.RoutePolicy) {
 	}
 	policy.RequestHeaders = headers
 
-	// With "satisfy any", this success is enough. Otherwise the remaining checks still apply.
+	// With "satisfy any", passing external authentication is enough. Otherwise the other checks still apply.
 	access.External = nil
 	policy.Access = nil
 	hasOtherChecks := len(access.Allow)+len(access.Deny) > 0 || access.Basic != nil
@@ -354,7 +356,7 @@ func (r *snippetRunner) runLocation(
 		return r.proxyPassRule(pass, prefix, parent, settings)
 	}
 
-	r.response = cmp.Or(r.response, notFoundResponse) // nginx would look for a file, and ingress-nginx has none
+	r.response = cmp.Or(r.response, notFoundResponse) // nginx would serve a static file here, but ingress-nginx has none
 	return r.snippetHandledRule(parent, settings), nil
 }
 
@@ -363,7 +365,7 @@ func (r *snippetRunner) isClientDenied(vars Variables, rules []model.AddressRule
 	if len(rules) == 0 {
 		return false
 	}
-	client, _ := netip.ParseAddr(vars("remote_addr")) // every deny directive rejects an invalid address
+	client, _ := netip.ParseAddr(vars("remote_addr")) // if parsing fails, any deny directive rejects the client
 	return model.DeniesAddress(rules, client.WithZone("").Unmap())
 }
 
@@ -374,8 +376,8 @@ var (
 	unavailableResponse = &model.StaticResponse{Status: 503}
 )
 
-// snippetHandledRule returns the rule for a request that a server block or a snippet's location handles itself. The result
-// is derived from base, but has no BaseRule and no CORS settings.
+// snippetHandledRule returns the rule for a request that a server snippet or a snippet's location block handles,
+// instead of an Ingress rule. It copies the settings of base, except for CORS.
 func (r *snippetRunner) snippetHandledRule(base *Rule, settings model.SnippetSettings) *Rule {
 	rule := r.deriveRule(base, settings)
 	rule.Policy.CORS = nil

@@ -11,17 +11,17 @@ import (
 
 // SnippetResult is the outcome of running snippets for one request.
 type SnippetResult struct {
-	BaseRule       *Rule  // the table's rule that serves the request; nil if a snippet handles it first
-	AnsweredBy     string // the block of the snippet that handles the request if BaseRule is nil
+	BaseRule       *Rule  // the Ingress rule that serves the request; nil if a snippet does
+	AnsweredBy     string // the snippet block that serves the request, if BaseRule is nil
 	Rewritten      bool
-	Path           Path // only Normalized is set, unless Rewritten is true
+	Path           Path // the path after rewrites; without any, only Normalized is set
 	QueryRewritten bool
 	Query          string // the query for the backend, with its leading "?"; valid only if QueryRewritten is true
 
 	ProxyPass        *model.ProxyPass // the proxy_pass directive that forwards the request, or nil
 	OmitProxyHeaders bool             // the proxy_pass server gets none of the proxy's usual headers
 
-	proxyPassPath   Path // the path for the proxy_pass server; if zero, it gets the same path as a backend
+	proxyPassPath   Path // the path to send to the proxy_pass target; zero means the usual path
 	variables       map[string]string
 	groups          []string // capture groups of the last regular expression
 	groupsFromPath  bool     // groups were captured from the path, so they are unescaped
@@ -31,8 +31,8 @@ type SnippetResult struct {
 // RawRequestURIVariable is the variable that holds the path and query exactly as the client sent them.
 const RawRequestURIVariable = "raw_request_uri"
 
-// AllValuesPrefix is prepended to a header's variable name to get all values of a repeated header. nginx joins the
-// values, so a condition sees each of them.
+// AllValuesPrefix turns a header variable into one that holds all values of a repeated header, joined as in nginx. An
+// example is "all_http_accept".
 const AllValuesPrefix = "all_"
 
 // Variable returns the value of a variable that snippets can set or change, such as $1 or $uri. r may be nil.
@@ -119,7 +119,7 @@ func (r *snippetRunner) lookupVariable(requestVars Variables, name string) strin
 		return requestVars(AllValuesPrefix + name)
 	}
 
-	// A variable that a map block defines is computed on demand, from the settings of the rule's class.
+	// Variables from nginx map blocks are computed on demand. The blocks are in the controller's configuration.
 	if strings.HasPrefix(name, model.MapVariablePrefix) {
 		for _, rule := range [...]*Rule{r.rule, r.serverBlock} {
 			if rule != nil && rule.Controller != nil {
@@ -201,7 +201,6 @@ func (r *snippetRunner) runIf(vars Variables, block *model.SnippetIf) (stopped b
 	default: // as in nginx, a bare variable is false if it is empty or "0"
 		matches = value != "" && value != "0"
 	}
-	// The condition is false if a plain test does not match, or if a negated one does.
 	if err != nil || matches == block.Negated {
 		return false, err
 	}
@@ -244,7 +243,6 @@ func (r *snippetRunner) runRewrite(vars Variables, rewrite *model.SnippetRewrite
 	if !matches {
 		return false, err
 	}
-	// A rewrite with a status is a redirect.
 	if rewrite.Status != 0 {
 		r.setResponse(vars, rewrite.Status, slices.Concat(rewrite.Path, rewrite.Query), nil)
 		return true, nil
@@ -307,8 +305,8 @@ func (r *snippetRunner) escapeForQuery(name, value string) string {
 	return EscapeArgument(value, "")
 }
 
-// EscapePathForQuery escapes a part of a path for use in a query. Like nginx, it escapes separators only if clientPath
-// contains an escape or a plus sign. So "/a&b" becomes two query parameters, and "/a%26b" becomes one.
+// EscapePathForQuery escapes part of a path for use in a query. Like nginx, it escapes query separators such as "&"
+// only if clientPath contains "%" or "+". So "/a&b" becomes two query parameters, and "/a%26b" becomes one.
 func EscapePathForQuery(part, clientPath string) string {
 	if unescaped, err := url.PathUnescape(part); err == nil {
 		part = unescaped

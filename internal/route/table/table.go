@@ -69,19 +69,20 @@ func (t Table) ForEachChange(older Table, changed func(number uint16, p *Port)) 
 // Port holds all routes that are reachable through one socket of the proxy. A request never reaches a rule of another
 // port.
 type Port struct {
-	Number uint16 // identifies the socket; clients may connect to a different port number
-	// Owner is the Gateway that the port belongs to, and Public is the port number that its clients connect to. Both are
-	// zero for Ingress ports.
+	Number uint16 // the port of the proxy's socket, which may differ from the port that clients use
+	// Owner is the Gateway that the port belongs to, and PublicPort is the port number that its clients connect to. Both
+	// are zero for Ingress ports.
 	Owner      model.ObjectName
 	PublicPort uint16
 	TLS        bool
 	HTTP3      bool // the same Number is also served over UDP
 	Listeners  HostMap[*Listener]
-	// Controller holds the settings for connections and for requests that match no rule. On a Gateway port, they apply
-	// to all requests. It is nil unless the port's class was taken over or has parameters.
+	// Controller holds the settings for connections and for requests that match no rule. On a Gateway port, they apply to
+	// all requests. They come from the class's parameters, or from the ingress-nginx controller that minato replaces. It
+	// is nil if there are neither.
 	Controller *model.ProxyConfig
 	Fallback   *Rule // serves requests that match no other rule; if nil, they get a 404
-	HealthRule *Rule // answers the health probes of load balancers, which name no host; may be nil
+	HealthRule *Rule // answers load balancer health checks, which name no served host; may be nil
 	// HasPassthrough is true if any host uses TLS passthrough. The proxy must then buffer the start of each connection.
 	HasPassthrough bool
 }
@@ -91,8 +92,8 @@ type Port struct {
 type Listener struct {
 	Certificate *model.Certificate // used for hosts without a certificate; if nil, the proxy uses its own
 	Hosts       HostMap[*Host]
-	// Spec is the Gateway listener, with its protocol, certificates and client validation. It is nil for Ingresses. With
-	// protocol TLS, connections are routed by Host.Passthrough, even if the proxy terminates TLS.
+	// Spec is the Gateway listener, with its protocol, certificates and client validation. It is nil for Ingresses. A
+	// listener of protocol TLS forwards whole connections by Host.Passthrough, also when it terminates TLS.
 	Spec *model.Listener
 }
 
@@ -103,24 +104,25 @@ type Host struct {
 	// OwnerNamespace is the namespace that controls the host's connection settings, such as its certificate. It is empty
 	// if the host has no Ingress rules.
 	OwnerNamespace string
-	// Partitions has one Host per namespace, if several namespaces have rules for this host. Each request is handled by
-	// a single partition. Rules then only lists the rules of all partitions.
+	// Partitions is set if several namespaces have rules for this host, and holds one Host per namespace. Each request is
+	// matched within one of them. Rules then lists the rules of all namespaces, but is not used for matching.
 	Partitions []*Host
-	// NativeVariant is the same host compiled with minato's own path semantics instead of those of ingress-nginx. It
-	// handles the requests for which its rule is the stricter one. It is usually nil.
+	// NativeVariant is the same host, but with minato's own path matching instead of ingress-nginx's. A request is looked
+	// up in both, and the rule with the stricter access control wins. It is usually nil.
 	NativeVariant *Host
-	// ServerBlock is like Rule.ServerBlock, for requests that match no rule. It is nil if no snippet applies to them.
+	// ServerBlock holds the nginx server snippet that runs for requests that match no rule. It may be nil.
 	ServerBlock *Rule
 	// FallThrough passes requests that match no rule on to the less specific hosts of the same listener.
 	FallThrough bool
 	TLS         *TLSEntry // nil if TLS is not configured for the host
-	// OtherNamespacesTLS holds the certificates that other namespaces configured for this wildcard. They apply only to
-	// hosts of those namespaces that match the wildcard.
+	// OtherNamespacesTLS holds the certificates that other namespaces configured for this wildcard host. Each is used only
+	// for names that its own namespace serves.
 	OtherNamespacesTLS *TLSEntry
 	TLSSettings        *model.HostTLS // requirements for TLS connections, such as client certificates; may be nil
-	// Unmatched holds the checks that run before a request that matches no rule gets a 404. It may be nil.
+	// Unmatched applies to requests that match no rule. Its checks, such as a redirect to HTTPS, run before the 404
+	// response. It may be nil.
 	Unmatched *Rule
-	// DefaultCertificate is the default certificate of the host's class, which overrides Listener.Certificate. It is
+	// DefaultCertificate is the default certificate of the host's IngressClass. It overrides Listener.Certificate, and is
 	// usually nil.
 	DefaultCertificate *model.Certificate
 	// Passthrough is the rule that forwards TLS connections to a backend. It is nil if the proxy terminates TLS.

@@ -48,7 +48,7 @@ type Change struct {
 
 	steps           [NumSteps]stepOperations
 	frontendUpdates []frontendUpdate
-	newClasses      []rules.Class      // classes without a chain yet; each comes after its base class
+	newClasses      []rules.Class      // classes whose chain must be created, in order of creation
 	service         *service           // the Service's new pools and addresses; nil if they do not change
 	removedPools    []nftables.PoolKey // pools that StepClean deletes
 	lastAllocatedIDs
@@ -57,7 +57,7 @@ type Change struct {
 // stepOperations lists the elements that one Step deletes and adds.
 type stepOperations struct {
 	del, add         []rules.Element
-	initialEndpoints []initialEndpoints // more elements to add, in compact form
+	initialEndpoints []initialEndpoints // more elements to add: the endpoints of empty pools
 }
 
 // frontendUpdate points a frontend at a pool and class, or deletes it.
@@ -122,7 +122,7 @@ func Assign(previous *State, plan Plan) (Change, error) {
 		return Change{}, err
 	}
 	for i := range a.pools {
-		// A pool of the other IP family has no ID.
+		// Skip the pools of the other IP family, which have no ID in this table.
 		if a.pools[i].id != 0 {
 			a.syncPool(&a.pools[i], &plan.Pools[i])
 		}
@@ -147,7 +147,8 @@ type assignment struct {
 	pools      []assignedPool // parallel to plan.Pools
 }
 
-// assignedPool is a planned pool with its ID in the kernel. It stays zero for a pool of the other IP family.
+// assignedPool is a planned pool together with its ID in the kernel. For a pool that belongs in the table of the other
+// IP family, all fields stay zero.
 type assignedPool struct {
 	id           uint32
 	class        rules.Class
@@ -173,16 +174,16 @@ func (a *assignment) choosePoolIDs() error {
 		if a.plan.conflictsWith(owner, frontend.Key) {
 			return &ConflictError{Key: frontend.Key, Owner: owner.name}
 		}
-		// After a restart no Service owns a pool. Adopt the pool that the frontend points to, if its label matches.
+		// After a restart, the kernel's pools have no known owner. Reuse the pool that this frontend already points to, if
+		// its label names the same Service port.
 		if owner == nil && pool.id == 0 && current.poolLabel == pool.label {
 			pool.id = current.Pool
 		}
 	}
 
-	// The remaining pools get new IDs.
 	for i := range a.pools {
 		pool := &a.pools[i]
-		if pool.label == "" { // other IP family
+		if pool.label == "" { // the pool belongs to the other IP family's table
 			continue
 		}
 		if pool.id == 0 {
@@ -307,7 +308,8 @@ func (a *assignment) updateFrontends() {
 	}
 }
 
-// updateFrontend records an update if the frontend differs from want, and requests any class chain that want needs.
+// updateFrontend queues an update if the frontend differs from want. It also queues the creation of any chain that the
+// frontend needs and that does not exist yet.
 func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
 	if current, exists := a.oldState.frontends[key]; !exists || current != want {
 		a.frontendUpdates = append(a.frontendUpdates, frontendUpdate{key: key, frontend: want})
@@ -321,7 +323,8 @@ func (a *assignment) updateFrontend(key nftables.Key, want Frontend) {
 	}
 }
 
-// setMasquerade turns masquerading of a frontend on before the frontend changes, or off afterwards.
+// setMasquerade turns masquerading for a frontend on or off. It is turned on before the frontend is updated, and turned
+// off only afterwards.
 func (a *assignment) setMasquerade(key nftables.Key, want bool) {
 	e := rules.Element{Set: rules.SetMasquerade, Key: key}
 	have := a.oldState.masqueraded[key]
@@ -333,8 +336,8 @@ func (a *assignment) setMasquerade(key nftables.Key, want bool) {
 	}
 }
 
-// removeUnplanned deletes the frontends and source ranges of a pool that are no longer in the plan. It also deletes the
-// pool, if that is not planned either. Unless Plan.Reap is set, removed frontends and their pool stay for now.
+// removeUnplanned deletes what the plan no longer contains for one pool: its frontends, its source ranges, or the whole
+// pool. If Plan.Reap is false, a removed frontend is kept for now, and so is its pool.
 func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 	i, isPlanned := slices.BinarySearchFunc(a.plan.Pools, key, func(p nftables.Pool, k nftables.PoolKey) int {
 		return p.Key.Compare(k)
@@ -352,8 +355,8 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 			continue
 		}
 
-		// The frontend stays until Reap. If its pool is still planned, the number of slots may change, so it needs the new
-		// class.
+		// Keep the removed frontend working until Reap. Its pool may shrink or grow in the meantime, so update the frontend's
+		// class, which holds the number of slots.
 		awaitsReap = true
 		if isPlanned {
 			frontend := a.oldState.frontends[frontendKey]
@@ -368,7 +371,7 @@ func (a *assignment) removeUnplanned(key nftables.PoolKey, poolID uint32) {
 		return
 	}
 
-	// No removed frontend is left, so the pool's unplanned elements can go.
+	// No removed frontend uses the pool any more, so delete the elements that the plan no longer needs.
 	deleteOnClean := func(e rules.Element) { a.deleteElement(StepClean, e) }
 	if !isPlanned || len(a.pools[i].sourceRanges) == 0 {
 		pool.forEachElement(poolID, rules.SetSourceRanges, deleteOnClean)

@@ -11,8 +11,8 @@ import (
 	"minato/internal/model"
 )
 
-// Step is one of the transactions of a Batch. A lookup always reads the newest elements, even if they changed while the
-// packet was being processed. So everything that a step refers to must have been added by an earlier step.
+// Step is one of the three nftables transactions that apply a Batch. A packet in flight can see the maps both before
+// and after a transaction. So an element must be added in an earlier step than the elements that refer to it.
 type Step int
 
 // The steps, in the order in which they are committed.
@@ -32,7 +32,7 @@ type Operations struct{ Del, Add iter.Seq[*rules.Element] }
 type Batch struct {
 	state          *State
 	changes        []Change
-	oldFrontends   map[nftables.Key]frontendUpdate // changed frontends as the kernel still has them
+	oldFrontends   map[nftables.Key]frontendUpdate // the kernel's current version of each changed frontend
 	changedAddrs   map[addrElement]bool            // addresses whose reference count may have changed
 	newClasses     []rules.Element                 // classes that the kernel does not have yet
 	operationCount int                             // approximate number of operations
@@ -91,7 +91,7 @@ func (b *Batch) updateService(next *service) {
 		s.editPool(id, func(p *pool) { p.owner = current })
 	}
 
-	// Move the references from the old addresses to the new ones. They cancel out for an unchanged address.
+	// Count the new addresses before releasing the old ones, so that an unchanged address never drops to zero users.
 	for _, addr := range next.addrs {
 		b.addAddrRefs(addr, 1)
 	}
@@ -102,7 +102,6 @@ func (b *Batch) updateService(next *service) {
 	*current = *next
 }
 
-// addAddrRefs changes the number of Services that use addr by delta.
 func (b *Batch) addAddrRefs(addr addrElement, delta int) {
 	usage := b.state.addrs[addr]
 	usage.refCount += delta
@@ -152,8 +151,8 @@ func iterateElements(lists [][]rules.Element, fills []initialEndpoints) iter.Seq
 	}
 }
 
-// sharedOperations returns a step's operations on classes, frontends and addresses. Several Changes may touch the same
-// one of these, so only the net result is sent to the kernel.
+// sharedOperations returns a step's operations on the elements that several Services may change in one batch: classes,
+// frontends and addresses. Only the net result of those changes is sent to the kernel.
 func (b *Batch) sharedOperations(step Step) stepOperations {
 	var ops stepOperations
 	switch step {
@@ -225,7 +224,7 @@ func (s *State) releasePools(name model.ServiceName, pools []nftables.PoolKey) {
 	}
 }
 
-// Rollback restores the previous value, in the State, of each frontend whose change the kernel has not accepted.
+// Rollback undoes the frontend changes that Add made to the State, unless the kernel has already accepted them.
 func (b *Batch) Rollback() {
 	for key, old := range b.oldFrontends {
 		b.state.setFrontend(key, old.frontend, old.deleted)

@@ -9,12 +9,11 @@ import (
 	"minato/internal/dataplane/nftables/rules"
 )
 
-// syncSlots makes the slots of a pool hold the wanted endpoints, with only as many operations as there are changes. A
-// pool of n endpoints has exactly n slots, so that each endpoint is equally likely.
+// syncSlots updates a pool to contain the wanted endpoints, and touches only the slots that change. Each endpoint gets
+// exactly one slot, so all are equally likely to be picked.
 //
-// Slots are reassigned in StepPrepare. A slot always moves from one existing endpoint to another, so frontends can keep
-// using their previous class. Surplus slots and removed endpoints are deleted in StepClean, when no frontend uses them
-// any more.
+// During the update, frontends still pick from the old number of slots. So StepPrepare only points slots at existing
+// endpoints. Surplus slots and removed endpoints are deleted later, in StepClean.
 func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 	have := a.oldState.poolByID(poolID).slots
 	if len(have) == 0 {
@@ -30,7 +29,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 	// Keep the endpoints that are still wanted, in their old slots if those remain.
 	slots := make([]uint32, len(want))
 	used := map[uint32]bool{}
-	var displaced []uint32 // kept endpoints whose slots are deleted
+	var displaced []uint32 // endpoints that stay, but whose slot is beyond the pool's new size
 	for i, id := range have {
 		addr, exists := a.oldState.endpointAddr(id)
 		if !exists || !missing[addr] {
@@ -65,7 +64,7 @@ func (a *assignment) syncSlots(poolID uint32, want []netip.AddrPort) {
 			slots[i] = oldID
 			used[oldID] = true
 			added = added[1:]
-		case len(displaced) > 0: // a kept endpoint moves here from a deleted slot
+		case len(displaced) > 0: // move an endpoint here from beyond the pool's new size
 			slots[i] = displaced[0]
 			displaced = displaced[1:]
 		default: // a new endpoint gets a new ID
@@ -89,7 +88,8 @@ func (a *assignment) setSlot(poolID uint32, slot int, from, to uint32) {
 	}
 }
 
-// deleteSurplusSlots shrinks a pool to size slots, and deletes its endpoints that are not in used.
+// deleteSurplusSlots shrinks a pool to size slots. It also deletes each endpoint of the pool whose ID is missing from
+// used.
 func (a *assignment) deleteSurplusSlots(poolID uint32, size int, used map[uint32]bool) {
 	for i, ep := range a.oldState.poolByID(poolID).slots {
 		if ep == 0 {
@@ -105,8 +105,9 @@ func (a *assignment) deleteSurplusSlots(poolID uint32, size int, used map[uint32
 	}
 }
 
-// initialEndpoints is a compact list of the endpoints that an empty pool gets in StepPrepare, in slot order. It saves memory
-// in the initial sync, when all pools are empty. Two rules.Elements per endpoint would be larger than the whole State.
+// initialEndpoints lists the endpoints to add to an empty pool, in slot order. It is a compact replacement for two
+// rules.Elements per endpoint. In the initial sync all pools are empty, and those elements would need more memory than
+// the whole State.
 type initialEndpoints struct {
 	poolID        uint32
 	endpointIDs   []uint32

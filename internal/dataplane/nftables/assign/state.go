@@ -28,7 +28,7 @@ type State struct {
 }
 
 // packedAddr is the address and port of an endpoint. Unlike netip.AddrPort it contains no pointer, so the garbage
-// collector skips the largest map of a State. That map is also 40% smaller.
+// collector does not scan the large map State.endpoints. It also makes that map 40% smaller.
 type packedAddr struct {
 	addr [16]byte
 	port uint16
@@ -42,7 +42,6 @@ func (s *State) unpackAddr(p packedAddr) netip.AddrPort {
 	return netip.AddrPortFrom(addr, p.port)
 }
 
-// endpointAddr returns the address and port of the endpoint with the given ID.
 func (s *State) endpointAddr(id uint32) (addr netip.AddrPort, exists bool) {
 	if p, exists := s.endpoints[id]; exists {
 		return s.unpackAddr(p), true
@@ -50,9 +49,9 @@ func (s *State) endpointAddr(id uint32) (addr netip.AddrPort, exists bool) {
 	return netip.AddrPort{}, false
 }
 
-// lastAllocatedIDs holds the most recently allocated pool ID and endpoint ID. Allocation continues after the highest ID in the
-// kernel, and reuses an ID only after all others were used. Otherwise a session affinity entry or a packet in flight
-// could reach another Service through an old ID.
+// lastAllocatedIDs holds the most recently allocated pool ID and endpoint ID. Allocation continues after the highest ID
+// in the kernel, and reuses an ID only after all others were used. Otherwise a session affinity entry or a packet in
+// flight could reach another Service through an old ID.
 type lastAllocatedIDs struct{ pool, endpoint uint32 }
 
 // Frontend is the pool and class that serve an address and port.
@@ -130,7 +129,7 @@ func (s *State) Apply(e rules.Element, del bool) {
 		setOrDelete(s.classes, e.Class, true, del)
 	case rules.SetSlot, rules.SetSourceRanges, rules.SetCount:
 		s.editPool(e.Pool, func(p *pool) { p.applyElement(e, del) })
-	default: // one of the sets of plain addresses
+	default: // a set that holds only addresses, such as the ClusterIPs
 		addr := addrElement{set: e.Set, addr: e.Key.Addr}
 		s.setAddrUsage(addr, addrUsage{refCount: s.addrs[addr].refCount, inKernel: !del})
 	}
@@ -197,7 +196,6 @@ func (s *State) editPool(id uint32, edit func(*pool)) {
 	}
 }
 
-// isUnused reports whether the pool has no owner and no elements.
 func (p *pool) isUnused() bool {
 	return p.owner == nil &&
 		len(p.frontends)+len(p.slots)+len(p.sourceRanges) == 0 &&
@@ -231,7 +229,6 @@ func (p *pool) applyElement(e rules.Element, del bool) {
 			p.slots[e.Slot] = 0
 		}
 
-		// Drop empty slots at the end.
 		for len(p.slots) > 0 && p.slots[len(p.slots)-1] == 0 {
 			p.slots = p.slots[:len(p.slots)-1]
 		}
@@ -279,7 +276,7 @@ func (s *State) ForEachElement(set rules.SetName, yield func(rules.Element)) {
 		for id, p := range s.pools {
 			p.forEachElement(id, set, yield)
 		}
-	default: // one of the sets of plain addresses
+	default: // a set that holds only addresses, such as the ClusterIPs
 		for addr, usage := range s.addrs {
 			if addr.set == set && usage.inKernel {
 				yield(addr.toElement())

@@ -78,15 +78,15 @@ func (c *Change) deletePoolElements(poolID uint32, p *pool) {
 	}
 }
 
-// FailClosed protects a Service that cannot be programmed. It finds the frontends that still admit clients outside the
-// planned source ranges, and returns the change that drops all new connections to them. exposed lists these frontends,
-// including those that an earlier call has already closed.
+// FailClosed enforces loadBalancerSourceRanges for a Service that cannot be programmed. Its old frontends may admit
+// clients that the new ranges exclude, so the returned change drops all new connections to them. exposed lists these
+// frontends, even if an earlier call has already closed them.
 func FailClosed(previous *State, plan Plan) (change Change, exposed []nftables.Key) {
 	if plan.ServicePlan == nil {
 		return change, nil
 	}
 
-	// Frontends may share a pool, so compare with the ranges of all frontends together.
+	// The kernel stores source ranges per pool, and frontends may share a pool. So combine the ranges of all frontends.
 	var allowed []netip.Prefix
 	for i := range plan.Frontends {
 		allowed = append(allowed, plan.Frontends[i].SourceRanges...)

@@ -51,7 +51,7 @@ func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uin
 	ids := make([]uint32, len(want.Endpoints))
 	slotCounts := map[uint32]int{} // by endpoint ID
 	var removed []uint32
-	// Endpoints that are still wanted keep their IDs. Each ID is examined once, at its first slot.
+	// Endpoints that are still wanted keep their IDs. An ID can fill several slots, so only its first one is examined.
 	for _, id := range a.oldState.poolByID(poolID).slots {
 		addr, exists := a.oldState.endpointAddr(id)
 		slotCounts[id]++
@@ -74,8 +74,8 @@ func (a *assignment) assignEndpointIDs(poolID uint32, want *nftables.Pool) []uin
 		}
 	}
 
-	// A new endpoint takes over the ID of a removed one, and with it the slots. Pair them by their number of slots, so
-	// that few slots have to be reassigned.
+	// New endpoints reuse the IDs of removed ones, and so inherit their slots. Sort both lists by slot count, so that each
+	// new endpoint inherits about as many slots as it needs.
 	slices.SortStableFunc(removed, func(x, y uint32) int { return cmp.Compare(slotCounts[y], slotCounts[x]) })
 	slices.SortStableFunc(added, func(x, y int) int { return cmp.Compare(want.Slots[y], want.Slots[x]) })
 

@@ -36,8 +36,8 @@ type affinityUsage struct {
 	warning     string             // empty while the map has room
 	warnedLevel affinityUsageLevel // highest level that was logged since the map last had room
 
-	lastOverflowCount   uint64 // connections whose client did not fit into the map, at the last check
-	hasOverflowBaseline bool   // overflows has been read at least once
+	lastOverflowCount   uint64 // connections so far that found the affinity map full
+	hasOverflowBaseline bool   // lastOverflowCount has been read at least once
 }
 
 // checkAffinityUsage logs one warning when a session affinity map is almost full, and one when it is full. It reads
@@ -63,7 +63,8 @@ func (u *affinityUsage) checkCapacity(r tableReader) (warning string, err error)
 	}
 
 	isFull := clients >= r.MaxAffinityClients
-	// Some kernels do not count elements. There, the map is full if more clients have failed to fit since the last check.
+	// Some kernels do not report the number of elements. Then assume that the map is full if the overflow counter has
+	// grown since the last check.
 	if !counted {
 		listed, err := r.listRules()
 		if err != nil {

@@ -17,11 +17,11 @@ import (
 // an endpoint's counter is in SetEndpoint. The rules increment a counter by looking up its element. A Service's count
 // starts when its pool is created, and does not decrease when an endpoint is removed.
 
-// maxCountedEndpoints limits how many endpoints of a table get a counter. A counter takes 16 bytes per CPU, and doubles
-// the time to add or read an element. Pools always have counters.
+// maxCountedEndpoints limits how many endpoints of a table get a connection counter. A counter takes 16 bytes per CPU,
+// and doubles the time to add or read an element. Pools always have counters.
 //
-// Counters are created one by one, instead of being declared on the set. Kernels before 6.10 allocate a set's counters
-// without waiting for memory, which makes a large batch fail.
+// Each element requests its own counter. Declaring counters for the whole set would make large batches fail on kernels
+// before 6.10, which then allocate them without waiting for free memory.
 const maxCountedEndpoints = 1 << 14
 
 // ConnectionCounts holds the numbers of new connections that the kernel has counted, by verdict. For a refused or
@@ -58,9 +58,8 @@ type EndpointCounts struct {
 	Counted   bool // false if the table had too many endpoints to give this one a counter
 }
 
-// ReadConnectionCounts returns the counters of all Services, sorted. If only is not the zero name, it reads just that
-// Service, including its endpoints. Reading all counters takes a few milliseconds for 10,000 Services, and blocks
-// Program for that time.
+// ReadConnectionCounts returns the counters of all Services, sorted. If only names a Service, it returns just that one,
+// with counts per endpoint. Reading all counters blocks Program for a few milliseconds per 10,000 Services.
 func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCounts, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +67,7 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCou
 	for _, t := range a.tables {
 		var tableCounts []PoolCounts
 		switch {
-		case t.isOutdated: // the table is that of another version, so its counters are skipped
+		case t.isOutdated: // skip a table that was written with different rules
 		case only == model.ServiceName{}:
 			tableCounts, err = t.readAllCounts()
 		default:
@@ -86,9 +85,8 @@ func (a *Applier) ReadConnectionCounts(only model.ServiceName) (counts []PoolCou
 	return counts, nil
 }
 
-// readAllCounts reads the counters of all pools in the table.
 func (t *table) readAllCounts() ([]PoolCounts, error) {
-	// Elements calls restart before each attempt to list the set, so restart also creates the map.
+	// Elements calls restart before every attempt, including the first, so the map is created there.
 	var countsByPool map[uint32]ConnectionCounts
 	restart := func() { countsByPool = map[uint32]ConnectionCounts{} }
 	enc := rules.Encoder{Family: t.Family}
@@ -127,7 +125,6 @@ func (t *table) readServiceCounts(name model.ServiceName) ([]PoolCounts, error) 
 	return pools, nil
 }
 
-// readEndpointCounts reads the counter of each endpoint of a pool.
 func (t *table) readEndpointCounts(poolID uint32) ([]EndpointCounts, error) {
 	var endpoints []EndpointCounts
 	seen := map[uint32]bool{} // an endpoint may be in several slots
@@ -146,7 +143,6 @@ func (t *table) readEndpointCounts(poolID uint32) ([]EndpointCounts, error) {
 	return endpoints, nil
 }
 
-// readPoolCounts reads the counters of one pool.
 func (r tableReader) readPoolCounts(poolID uint32) (counts ConnectionCounts, err error) {
 	for verdict := range rules.NumVerdicts {
 		raw, _, err := r.getRawElement(rules.Element{Set: rules.SetCount, Pool: poolID, Verdict: verdict})

@@ -74,7 +74,6 @@ func (t *table) formatDifference(kind, what string) string {
 	return fmt.Sprintf("%s in %s %s: %s", kind, t.ID, t.Name, what)
 }
 
-// diffTable compares the table's rules and sets in the kernel with the programmed state.
 func (t *table) diffTable() ([]string, error) {
 	if t.isOutdated {
 		return []string{t.formatDifference("changed", "rules of another version, until the first complete snapshot")}, nil
@@ -117,7 +116,7 @@ func (t *table) diffTable() ([]string, error) {
 // currently has a catch-all element.
 func (t *table) compareNodeSet(set rules.SetName) (same, hasCatchAll bool, err error) {
 	if t.nodeElements == nil {
-		return true, false, nil // not written yet
+		return true, false, nil // nothing was written yet, so there is nothing to compare
 	}
 
 	format := func(e nfnl.Element) string {

@@ -15,7 +15,7 @@ import (
 // its new source ranges.
 type SourceRangeError struct {
 	Frontend      nftables.Key // one of the affected frontends
-	FailClosedErr error        // why new connections could not be blocked; nil if they are now dropped
+	FailClosedErr error        // error from blocking new connections; nil if blocking succeeded
 	Cause         error        // why the Service could not be programmed
 }
 
@@ -31,9 +31,9 @@ func (e *SourceRangeError) Error() string {
 
 func (e *SourceRangeError) Unwrap() error { return e.Cause }
 
-// closeExposedFrontends handles the Services in failed, which normally keep their previous rules. If those rules admit
-// clients outside a Service's new source ranges, it makes the affected frontends drop all new connections. It then
-// replaces the Service's entry in failed with a SourceRangeError.
+// closeExposedFrontends enforces the source ranges of Services that could not be programmed. Such a Service keeps its
+// old rules, which may admit clients that it now excludes. Those frontends are made to drop all new connections, and
+// the Service's error in failed becomes a SourceRangeError.
 func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErrors) {
 	a.failedClosedServices = serviceSet{}
 	for name, cause := range failed {
@@ -50,7 +50,7 @@ func (a *Applier) closeExposedFrontends(next *model.Snapshot, failed serviceErro
 				a.needsResync = true
 			}
 
-			// Only one IP family is reported. Prefer one that could not be closed.
+			// If both IP families are affected, report only one. Prefer the family whose frontends are still open.
 			if result == nil || result.FailClosedErr == nil {
 				result = &SourceRangeError{Frontend: exposed[0], FailClosedErr: err, Cause: cause}
 			}

@@ -12,16 +12,16 @@ import (
 const (
 	// compareInterval is how often the tables are compared even if no other process has committed anything.
 	compareInterval = 30 * time.Minute
-	// comparePauseFactor makes the pause after a comparison this many times as long as the comparison. That bounds the
-	// CPU time when other processes change their own tables constantly.
+	// comparePauseFactor limits the CPU time spent on comparing the tables when other processes change nftables
+	// constantly. A comparison that takes 1 s is followed by a pause of at least 20 s.
 	comparePauseFactor = 20
 )
 
-// generationTracker wraps a Kernel and remembers the ruleset generation at which the kernel last matched the recorded
-// state. A different generation shows that another process has committed something since, to any table.
+// generationTracker detects nftables changes by other processes. The kernel increments a generation number with each
+// commit to any table. The tracker remembers the generation at which our tables were last known to be correct.
 type generationTracker struct {
 	Kernel
-	inSync              bool // the kernel matched the recorded state at generation
+	inSync              bool // our tables were correct as of the generation below
 	generation          uint32
 	lastComparedAt      time.Time
 	lastCompareDuration time.Duration
@@ -34,7 +34,8 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 		return nil
 	}
 
-	// Ask the kernel to reject the batch if the generation has changed. If it has, note that and commit unconditionally.
+	// To detect commits by other processes, make the batch conditional on the last known generation. If the kernel reports
+	// a mismatch, clear inSync and commit again without the condition.
 	const anyGeneration = 0
 	b.ExpectGeneration(anyGeneration)
 	if t.inSync {
@@ -59,7 +60,8 @@ func (t *generationTracker) Commit(b *nfnl.Batch) error {
 	return nil
 }
 
-// isKernelRejection reports whether err is the kernel's rejection of a request. A rejected transaction has changed nothing.
+// isKernelRejection reports whether err is the kernel's rejection of a request. A rejected transaction has changed
+// nothing.
 func isKernelRejection(err error) bool {
 	var rejection *nfnl.Error
 	return errors.As(err, &rejection)
@@ -77,8 +79,8 @@ func (t *generationTracker) recordOwnCommit() {
 	t.generation = generation
 }
 
-// runComparison calls read, which must compare the kernel with the recorded state or load that state from the kernel.
-// It checks the generation before and after. The tracker is in sync only if no other process has committed in between.
+// runComparison calls read, which must compare our tables with the kernel or reload them from it. The tracker is in
+// sync afterwards only if no other process has committed while read was running.
 func (t *generationTracker) runComparison(read func() error) error {
 	start := time.Now()
 	generation, err := t.Generation()

@@ -69,18 +69,18 @@ const DefaultTable = "minato"
 type Config struct {
 	Netns        netns.NS        // the node's network namespace
 	Kernel       Kernel          // an open connection to use instead of opening one in Netns; Close closes it
-	Conntrack    conntrack.Table // used together with Kernel; if nil, no flows are deleted
+	Conntrack    conntrack.Table // connection for deleting flows if Kernel is set; if nil, none are deleted
 	Table        string          // name of the tables; defaults to DefaultTable
 	IPv4Only     bool            // do not create a table for IPv6
-	ServiceCIDRs []netip.Prefix  // packets to unallocated addresses in them are dropped, and to unused ports refused
+	ServiceCIDRs []netip.Prefix  // unallocated IPs in these ranges drop packets; unused ports refuse them
 	// ConntrackLimits are applied by the first Program. If they are nil, only the default timeouts are set, because the
 	// size of the conntrack table affects the whole machine.
 	ConntrackLimits *conntrack.Limits
 	// MaxAffinityClients is how many clients session affinity remembers for each IP family. It defaults to
 	// DefaultMaxAffinityClients. The limit is part of the rules, so changing it replaces the tables.
 	MaxAffinityClients int
-	// NodePortsOnAllAddrs serves NodePorts at all addresses of the machine, which a node with model.KubeProxySettings
-	// requires. Changing it also replaces the tables.
+	// NodePortsOnAllAddrs serves NodePorts on all addresses of the machine, as kube-proxy does. It must be set if the node
+	// has model.KubeProxySettings. Changing it replaces the tables.
 	NodePortsOnAllAddrs bool
 	Log                 *slog.Logger
 }
@@ -96,20 +96,20 @@ type Applier struct {
 
 	mu                     sync.Mutex
 	tables                 []*table
-	pendingConntrackLimits *conntrack.Limits  // for the next Program to set; nil if there are none
-	nodePlan               *nftables.NodePlan // the node plan in the kernel; nil if it is unknown
-	lastSnapshot           *model.Snapshot    // passed to the last Program; nil if all Services must be planned again
+	pendingConntrackLimits *conntrack.Limits  // nil once the first Program has applied them
+	nodePlan               *nftables.NodePlan // what the kernel has; nil if unknown
+	lastSnapshot           *model.Snapshot    // from the last Program; nil forces a full sync
 
-	excludedServices     serviceSet // Services that the node itself serves
+	excludedServices     serviceSet // Services that a process on the node serves directly
 	dirtyServices        serviceSet // Services that the next Program must plan, even if they did not change
 	awaitingReap         serviceSet // Services with elements that Reap must delete
-	failedClosedServices serviceSet // failed Services that drop new connections to enforce their source ranges
+	failedClosedServices serviceSet // Services that failed, and drop new connections to enforce source ranges
 
-	// resyncedServiceVersions holds the version of each rejected Service that has already triggered a resync. If the kernel rejects
-	// the same version again, another resync would not help.
+	// resyncedServiceVersions holds the version of each rejected Service that has already triggered a resync. If the
+	// kernel rejects the same version again, another resync would not help.
 	resyncedServiceVersions map[model.ServiceName]*model.Service
-	mayHaveOrphans          bool // there may be elements that belong to no Service
-	needsResync             bool // the recorded state may be wrong, so the kernel must be read first
+	mayHaveOrphans          bool // some elements may belong to no Service
+	needsResync             bool // our copy of the tables may be wrong, and must be reloaded
 }
 
 // Open connects to the node's nf_tables and reads the tables that a previous process left there. It adopts a table that
@@ -154,7 +154,6 @@ func Open(cfg Config) (*Applier, error) {
 	}
 	a.initTables()
 
-	// Read the machine's addresses, and the tables that a previous process has left.
 	addrsErr := a.refreshLocalAddrs()
 	resyncErr := a.resyncTables()
 	if err := errors.Join(addrsErr, resyncErr); err != nil {
@@ -164,7 +163,6 @@ func Open(cfg Config) (*Applier, error) {
 	return a, nil
 }
 
-// initTables sets up a.tables, with one empty table for each enabled IP family.
 func (a *Applier) initTables() {
 	liberal := a.cfg.ConntrackLimits != nil && a.flowCleaner.IsLiberal(*a.cfg.ConntrackLimits)
 	for _, family := range []*rules.Family{rules.IPv4, rules.IPv6} {
@@ -212,8 +210,8 @@ func HasTables(ns netns.NS) (bool, error) {
 // Name returns the name of this component in status reports.
 func (a *Applier) Name() string { return "nftables" }
 
-// SetExcluded replaces the list of Services that get no frontends, starting with the next Program. The node itself
-// listens at their addresses: for example at those of kube-dns, while the node-local DNS server runs.
+// SetExcluded sets the Services that get no rules, starting with the next Program, because a process on the node
+// listens on their addresses. An example is kube-dns while the node-local DNS server runs.
 func (a *Applier) SetExcluded(names ...model.ServiceName) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -42,7 +42,6 @@ func ignoreENOENT(err error) error {
 	return err
 }
 
-// listRules lists the rules of all chains.
 func (r tableReader) listRules() ([]nfnl.Rule, error) {
 	listed, err := r.kernel.Rules(r.ID, r.Name, "")
 	return listed, ignoreENOENT(err)

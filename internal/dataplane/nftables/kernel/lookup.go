@@ -17,7 +17,7 @@ type LookupResult struct {
 	Verdict      model.Verdict
 	Affinity     time.Duration
 	Endpoints    []netip.AddrPort // one entry for each slot, all equally likely; an endpoint may appear repeatedly
-	Unserved     uint8            // see nftables.Class.Unserved
+	Unserved     uint8            // how many of every 256 connections fail for lack of a backend
 	Masquerade   bool
 	SourceRanges []netip.Prefix // client CIDRs that may connect; if empty, all clients may
 	Pool         uint32
@@ -76,7 +76,7 @@ func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 		result.SourceRanges = t.state.SourceRanges(frontend.Pool)
 	}
 
-	// The pool may have surplus slots that are not deleted yet. The frontend uses only as many as its class says.
+	// After a pool has shrunk, its surplus slots may still exist. Return only as many as the frontend picks from.
 	for _, addr := range t.state.Endpoints(frontend.Pool) {
 		if len(result.Endpoints) < int(frontend.Class.Slots) {
 			result.Endpoints = append(result.Endpoints, addr)
@@ -85,7 +85,6 @@ func (t *table) lookupCommitted(k nftables.Key) (LookupResult, bool) {
 	return result, true
 }
 
-// resultFromClass returns a LookupResult with the fields that the class alone determines.
 func resultFromClass(class rules.Class) LookupResult {
 	planned := class.ToPlan()
 	return LookupResult{Verdict: planned.Verdict, Affinity: planned.Affinity, Unserved: planned.Unserved}
@@ -111,11 +110,10 @@ func (a *Applier) LookupInKernel(
 	return result, affinity, false, nil
 }
 
-// lookupInKernel implements Applier.LookupInKernel for one table.
 func (r tableReader) lookupInKernel(
 	k nftables.Key, client netip.Addr,
 ) (result LookupResult, affinity AffinityEntry, ok bool, err error) {
-	// get stores the first error in err, and finds nothing from then on.
+	// get reads one element. After the first error, which it stores in err, it reports every element as missing.
 	get := func(key rules.Element) (e rules.Element, ok bool) {
 		if err == nil {
 			e, ok, err = r.getElement(key)

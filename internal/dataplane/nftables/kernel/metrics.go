@@ -123,8 +123,8 @@ func (m *metrics) recordServiceChange(change model.ServiceChange) (triggers []en
 	return triggers
 }
 
-// endpointChangeTrigger is the time of the event that caused an EndpointSlice to change. The network programming latency is
-// measured from it.
+// endpointChangeTrigger is the time of the event that caused an EndpointSlice to change. The network programming
+// latency is measured from it.
 type endpointChangeTrigger struct {
 	triggeredAt time.Time
 	ipv6        bool
@@ -196,7 +196,6 @@ func (a *Applier) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// collectMetrics reports the metrics of one IP family.
 func (t *table) collectMetrics(out chan<- prometheus.Metric) {
 	family := t.ID.MetricLabel()
 	for policy, n := range t.countPoolsWithoutLocalEndpoints() {
@@ -225,7 +224,7 @@ func (t *table) countPoolsWithoutLocalEndpoints() map[string]int {
 	internal := map[uint32]bool{}
 	external := map[uint32]bool{}
 	for key, frontend := range t.state.Frontends() {
-		// Check the policy too, because a UDP port whose weighted backends are all invalid also drops everything.
+		// Traffic policy Local is not the only cause of drops: a UDP port whose weighted backends are all invalid drops too.
 		if frontend.Class.Base() != rules.DropClass || !t.hasLocalPolicy(key) {
 			continue
 		}
@@ -238,7 +237,6 @@ func (t *table) countPoolsWithoutLocalEndpoints() map[string]int {
 	return map[string]int{"internal": len(internal), "external": len(external)}
 }
 
-// hasLocalPolicy reports whether the pool of a frontend has traffic policy Local.
 func (t *table) hasLocalPolicy(k nftables.Key) bool {
 	frontend, owner, _ := t.state.Frontend(k)
 	for key, id := range t.state.Pools(owner) {

@@ -88,8 +88,8 @@ func (t *table) reloadFromKernel() error {
 	return t.repairRules()
 }
 
-// detectUnfinishedInitialSync sets t.awaitingServices if the table in the kernel has no Service CIDRs, and clears it
-// otherwise.
+// detectUnfinishedInitialSync sets t.awaitsInitialSync from the kernel's table. The Service CIDRs are written last, so
+// a table without them counts as incomplete.
 func (t *table) detectUnfinishedInitialSync() error {
 	t.awaitsInitialSync = true
 	restart := func() { t.awaitsInitialSync = true }
@@ -104,13 +104,13 @@ func (t *table) detectUnfinishedInitialSync() error {
 func (t *table) loadElements() error {
 	b := nfnl.NewBatch()
 	for _, set := range rules.ServiceSets {
-		// If the listing starts over, restart discards what it has loaded so far.
+		// The kernel may interrupt a listing. restart then discards the partial result before the next attempt.
 		var foreign []nfnl.Element
 		restart := func() {
 			foreign = nil
 			t.state.ForEachElement(set, t.state.Delete)
 		}
-		// To delete a foreign element, only a copy of its key is needed.
+		// Collect the keys of elements that minato did not write, to delete them below.
 		collectForeign := func(raw nfnl.Element) {
 			foreign = append(foreign, nfnl.Element{
 				Key:      bytes.Clone(raw.Key),
@@ -148,8 +148,8 @@ func (t *table) reserveAffinityIDs() error {
 	return ignoreENOENT(err)
 }
 
-// repairRules restores the static chains and rules if they differ from the expected ones. A wrong class chain is only
-// removed from the recorded state, so that it is written again when a frontend needs it.
+// repairRules restores the static chains and rules if they differ from the expected ones. A damaged class chain is only
+// marked as missing, so that the next frontend that needs it recreates it.
 func (t *table) repairRules() error {
 	staticChains, classes, err := t.findWrongRules()
 	if err != nil {
@@ -195,7 +195,7 @@ func (t *table) findWrongRules() (staticChains []string, classes []rules.Class, 
 
 	t.state.ForEachElement(rules.SetClass, func(e rules.Element) {
 		if e.Class == rules.RejectClass || e.Class == rules.DropClass {
-			return // their chains are static
+			return // these two use static chains, which were checked above
 		}
 
 		chain := e.Class.ChainName()

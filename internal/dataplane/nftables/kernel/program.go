@@ -37,19 +37,19 @@ func (a *Applier) Program(ctx context.Context, next *model.Snapshot) (failed map
 	if next.Node == nil {
 		return nil, errors.New("program nftables: the snapshot is of no node")
 	}
-	// The table of another version keeps working until a complete snapshot can replace it.
+	// If another minato version wrote the table, leave it in place until the snapshot has all Services to replace it with.
 	if a.hasOutdatedTable() && !next.Complete {
 		return nil, nil
 	}
 
-	// The conntrack limits are set only once, by the first call.
 	if a.pendingConntrackLimits != nil {
 		a.flowCleaner.SetLimits(*a.pendingConntrackLimits)
 		a.pendingConntrackLimits = nil
 	}
 	a.flowCleaner.MarkChangedServices(next)
 
-	// If the first attempt casts doubt on the recorded state, read the kernel and try once more.
+	// If programming fails in a way that suggests our copy of the tables is wrong, reload it from the kernel and retry
+	// once.
 	stats := syncStats{startedAt: time.Now()}
 	for range 2 {
 		if a.needsResync {
@@ -93,7 +93,7 @@ func (a *Applier) programServices(
 		return nil, err
 	}
 
-	// Deleted Services are left to Reap.
+	// Skip deleted Services here. Reap removes their rules later.
 	for name := range a.dirtyServices {
 		if next.Service(name) == nil {
 			delete(a.dirtyServices, name)
@@ -185,7 +185,7 @@ func (a *Applier) Reap(ctx context.Context, next *model.Snapshot) error {
 		return fmt.Errorf("delete frontends: %w", err)
 	}
 
-	// Sweep only when all Services are programmed, because until then their elements may look unowned.
+	// An element looks orphaned until its Service is programmed, so wait until all Services are.
 	if a.mayHaveOrphans && len(a.dirtyServices) == 0 {
 		return a.deleteOrphanedElements()
 	}
@@ -214,11 +214,12 @@ func (a *Applier) runRound(
 		a.mayHaveOrphans = true
 	}
 
-	// Forget earlier resyncs for the Services that have now succeeded.
+	// A Service that was programmed successfully may trigger a resync again when it next fails.
 	maps.DeleteFunc(a.resyncedServiceVersions, func(name model.ServiceName, _ *model.Service) bool {
 		return names[name] && round.failedServices[name] == nil
 	})
-	// If the kernel rejected a Service, the recorded state may be wrong. Resync, but only once for each version of it.
+	// If the kernel rejected a Service, our copy of the tables may be wrong, so reload it. Do that only once per version
+	// of the Service, because a second reload would not help.
 	for name, cause := range round.failedServices {
 		svc := next.Service(name)
 		alreadyResynced := svc != nil && a.resyncedServiceVersions[name] == svc
@@ -230,7 +231,6 @@ func (a *Applier) runRound(
 	return round, err
 }
 
-// planService returns the desired state of one Service in a snapshot.
 func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode reapMode) assign.Plan {
 	planFor := func(name model.ServiceName) *nftables.ServicePlan {
 		return nftables.PlanService(next.Service(name), next.Node, a.excludedServices[name])
@@ -247,7 +247,6 @@ func (a *Applier) planService(next *model.Snapshot, name model.ServiceName, mode
 	}
 }
 
-// deleteOrphanedElements deletes the elements that belong to no Service.
 func (a *Applier) deleteOrphanedElements() error {
 	for _, t := range a.tables {
 		t.pendingChanges.Add(assign.Sweep(t.state))
@@ -266,7 +265,7 @@ func (a *Applier) deleteStaleFlows(next *model.Snapshot) {
 	hasFrontend := func(k nftables.Key) bool {
 		_, ok := a.lookupLocked(k)
 		if !ok && slices.Contains(next.Node.Addrs, k.Addr) {
-			// Earlier versions programmed a NodePort at each node address. It now has the unspecified address.
+			// Older minato versions stored a NodePort under each node address. It may still exist, now under 0.0.0.0 or ::.
 			_, ok = a.lookupLocked(k.WithUnspecifiedAddr())
 		}
 		return ok

@@ -16,7 +16,6 @@ import (
 // processes wait for the kernel's lock.
 const maxBatchOperations = 20000
 
-// serviceSet is a set of Service names.
 type serviceSet map[model.ServiceName]bool
 
 // serviceErrors maps each Service that could not be programmed to its error.
@@ -30,8 +29,8 @@ type syncRound struct {
 	batch       *nfnl.Batch // buffer that all commits reuse
 
 	failedServices serviceErrors
-	awaitingReap   serviceSet // Services with removed frontends that were kept
-	commitFailed   bool       // a commit failed, so elements from the first steps of a change may be left over
+	awaitingReap   serviceSet // Services whose removed frontends are still in the kernel
+	commitFailed   bool       // a commit failed, and may have left orphaned elements
 }
 
 // run syncs the named Services, and replaces outdated tables even if there are no Services.
@@ -55,15 +54,15 @@ func anyOutdated(tables []*table) bool {
 	return slices.ContainsFunc(tables, func(t *table) bool { return t.isOutdated })
 }
 
-// queueChanges computes the changes of the first Services in names and queues them in the tables, until limit operations
-// are pending. It returns how many Services it has processed.
+// queueChanges computes and queues the changes for the Services in names, in order. It stops once limit operations are
+// queued, and returns how many Services it has processed.
 func (r *syncRound) queueChanges(names []model.ServiceName, limit int) int {
 	var n, operations int
 	for n < len(names) && operations < limit {
 		plan := r.planService(names[n])
 		n++
 
-		// pending.Len includes the earlier Services of the group, so the sum starts again at 0.
+		// Recount the queued operations of all tables, including those of the earlier Services.
 		operations = 0
 		for _, t := range r.tables {
 			change, err := assign.Assign(t.state, plan)
@@ -107,7 +106,8 @@ func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName
 		t.pendingChanges = t.state.NewBatch()
 	}
 
-	// Bisecting needs a clear rejection by the kernel. And an outdated table can only be replaced as a whole.
+	// Retrying in halves is only safe if the kernel rejected the whole transaction. It is also impossible for an outdated
+	// table, which must be replaced in one transaction.
 	if !isKernelRejection(err) || anyOutdated(r.tables) {
 		return err
 	}
@@ -126,7 +126,6 @@ func (r *syncRound) bisectFailure(ctx context.Context, group []model.ServiceName
 	return nil
 }
 
-// failedNames returns the names of the Services that failed.
 func (r *syncRound) failedNames() serviceSet {
 	names := serviceSet{}
 	for name := range r.failedServices {

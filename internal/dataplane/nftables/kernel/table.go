@@ -21,14 +21,15 @@ type table struct {
 	state          *assign.State
 	pendingChanges *assign.Batch // changes for the next commit
 
-	// isOutdated is true if the kernel has a table of this name with other rules. The first commit replaces it.
+	// isOutdated is true if the kernel's table was created with different rules, for example by another minato version.
+	// The first commit replaces it.
 	isOutdated bool
 	// awaitsInitialSync is true while a new table does not have all Services yet. Until then the Service CIDRs are left
 	// out, so that the table does not drop or refuse connections that kube-proxy may still serve.
 	awaitsInitialSync bool
 
 	nodeElements  map[rules.SetName][]nfnl.Element // desired contents of rules.NodeSets
-	localAddrs    []netip.Prefix                   // the machine's addresses; set only with NoFib
+	localAddrs    []netip.Prefix                   // the machine's addresses, if the kernel lacks the fib expression
 	affinityUsage affinityUsage
 
 	onFrontendRemoved func(nftables.Key) // called for each frontend that was deleted or replaced
@@ -159,7 +160,6 @@ func encodeSet(
 	}
 }
 
-// extractClasses returns the classes of the elements that belong to rules.SetClass.
 func extractClasses(elements iter.Seq[*rules.Element]) []rules.Class {
 	var classes []rules.Class
 	for e := range elements {
@@ -177,14 +177,15 @@ func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	if t.awaitsInitialSync {
 		serviceCIDRs = nil
 	}
-	// Without the fib expression, the rules cannot test whether an address is local, so the set must list them.
+	// Without the fib expression, the rules cannot test whether an address is local. So narrow the NodePort ranges to the
+	// machine's current addresses.
 	if t.NoFib {
 		plan = plan.WithAddrs(t.localAddrs)
 	}
 
 	t.nodeElements = t.NodeElements(plan, serviceCIDRs)
 	if t.isOutdated {
-		return nil // replaceTable writes them together with the new table
+		return nil // replaceTable will write the sets together with the new table
 	}
 
 	b := nfnl.NewBatch()
@@ -197,7 +198,7 @@ func (t *table) writeNodeSets(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 			continue
 		}
 
-		if hasCatchAll { // older kernels need this before a flush; see nfnl.Batch.FlushSet
+		if hasCatchAll { // older kernels need the catch-all deleted separately; see nfnl.Batch.FlushSet
 			b.DeleteElements(t.ID, t.Name, set, nfnl.Element{CatchAll: true})
 		}
 		b.FlushSet(t.ID, t.Name, set)

@@ -11,9 +11,11 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// UnblockAddrs restores access to addresses that the rules drop because they lie in a Service CIDR. It returns those of
-// addrs that were blocked. It removes all Service CIDRs of their IP family; the next complete snapshot writes the
-// correct ones. It needs no Applier, and also works on the tables of earlier versions, even while their agent runs.
+// UnblockAddrs restores access to addresses whose traffic is dropped because a wrong Service CIDR contains them. It
+// returns the addresses that were blocked.
+//
+// It deletes all Service CIDRs of the affected IP family from the table, and the next complete snapshot writes the
+// correct ones. It also works on the tables of older minato versions, even while their agent runs.
 func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err error) {
 	conn, err := nfnl.Open(ns)
 	if err != nil {
@@ -35,7 +37,8 @@ func UnblockAddrs(ns netns.NS, addrs ...netip.Addr) (unblocked []netip.Addr, err
 	return unblocked, conn.Commit(b)
 }
 
-// isBlockedByServiceCIDR reports whether the rules drop packets to addr, because it is in a Service CIDR but is not a ClusterIP.
+// isBlockedByServiceCIDR reports whether the rules drop packets to addr, because it is in a Service CIDR but is not a
+// ClusterIP.
 func isBlockedByServiceCIDR(conn *nfnl.Conn, addr netip.Addr) (bool, error) {
 	family := nfnl.FamilyOf(addr)
 

@@ -13,16 +13,17 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Class is an nftables.Class as the kernel stores it. It is encoded as two 32-bit words, which are part of the data in
-// SetService and form the key of SetClass.
+// Class selects the chain that handles a frontend's connections. It is the kernel's form of nftables.Class: two 32-bit
+// words, which SetService stores for each frontend and SetClass maps to the chain.
 type Class struct {
-	Slots           uint32 // number of slots; 0 if connections are not forwarded
+	Slots           uint32 // number of endpoint slots to pick from; 0 if connections are not forwarded
 	AffinitySeconds uint32 // session affinity timeout; 0 disables affinity
 	HasSourceRanges bool   // only clients in the pool's source ranges may connect
-	Unserved        uint8  // see nftables.Class.Unserved
+	Unserved        uint8  // how many of every 256 connections fail because their backend is missing
 }
 
-// RejectClass and DropClass are the two classes without endpoints. AffinitySeconds only serves to tell them apart.
+// RejectClass and DropClass refuse or drop all connections. AffinitySeconds is not a timeout here: it only makes the
+// two values differ.
 var (
 	RejectClass = Class{}
 	DropClass   = Class{AffinitySeconds: 1}
@@ -58,7 +59,7 @@ func (r *fieldReader) readClass() Class {
 	}
 }
 
-// Base returns the class without its source range check. It applies to the clients that pass that check.
+// Base returns the class with HasSourceRanges cleared. Its chain handles the clients that pass the source range check.
 func (c Class) Base() Class {
 	return Class{Slots: c.Slots, AffinitySeconds: c.AffinitySeconds, Unserved: c.Unserved}
 }
@@ -159,9 +160,9 @@ func (t Table) DeleteClasses(b *nfnl.Batch, classes ...Class) {
 	}
 }
 
-// ClassRules returns the rules of the class's chain. A rule stops at the first lookup that finds nothing, and the last
-// rule drops the packet. A packet that arrives between two transactions is therefore dropped and retransmitted; it
-// never enters conntrack without DNAT.
+// ClassRules returns the rules of the class's chain. The last rule drops any packet whose lookups failed, which can
+// happen while the maps are being updated. The client then retransmits, and conntrack never records the connection
+// without DNAT.
 func (t Table) ClassRules(c Class) []nfnl.Rule {
 	chain := c.ChainName()
 	var rules []nfnl.Rule
@@ -173,7 +174,7 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 	if c.HasSourceRanges {
 		loadClient, clientKey, _ := t.loadClientAddr()
 		matchClient := exprs(loadClient, nfnl.Lookup(SetSourceRanges, clientKey))
-		lookupPool := t.lookupPool(t.loadFrontendKey()) // NodePorts have no source ranges, so their key is not tried
+		lookupPool := t.lookupPool(t.loadFrontendKey()) // source ranges do not apply to NodePorts
 
 		add("client in range", lookupPool, matchClient, countedVerdict(nfnl.Goto, c.Base().ChainName()))
 		add("client not in range", lookupPool, t.countForPool(model.Drop), countedVerdict(nfnl.Drop, ""))
@@ -181,7 +182,7 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 		return rules
 	}
 
-	// The unserved fraction of connections is refused for TCP, and dropped for other protocols.
+	// If some weighted backends have no endpoints, fail their share of connections: refuse TCP, and drop other protocols.
 	if c.Unserved > 0 {
 		add("unserved TCP", t.matchUnserved(c, nfnl.Equal), goTo(chainCountRefused))
 		add("unserved others", t.matchUnserved(c, nfnl.NotEqual), goTo(chainCountDropped))
@@ -200,10 +201,10 @@ func (t Table) ClassRules(c Class) []nfnl.Rule {
 	return rules
 }
 
-// matchUnserved matches a random fraction of packets, as given by c.Unserved. compareTCP selects either TCP packets
-// (Equal) or all others (NotEqual).
+// matchUnserved matches c.Unserved out of every 256 packets, at random. It considers only TCP packets if compareTCP is
+// Equal, and only other packets if it is NotEqual.
 //
-// The kernel compares numbers byte by byte. That works in either byte order here, because both numbers are below 256.
+// The kernel compares numbers byte by byte. Byte order does not matter here, because both numbers are below 256.
 func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {
 	return slices.Concat(
 		matchProtocol(compareTCP, byte(model.TCP)),
@@ -212,7 +213,6 @@ func (t Table) matchUnserved(c Class, compareTCP nfnl.CmpOp) []nfnl.Expr {
 	)
 }
 
-// loadRandom loads a random number below n into register dst.
 func (t Table) loadRandom(n uint32, dst nfnl.Reg) []nfnl.Expr {
 	if t.NoNumgen {
 		return nfnl.HashedRandom(n, dst)
@@ -220,8 +220,8 @@ func (t Table) loadRandom(n uint32, dst nfnl.Reg) []nfnl.Expr {
 	return exprs(nfnl.Random(n, dst))
 }
 
-// lookupPool runs loadKey and looks up the packet's frontend, which leaves the pool ID in poolRegister. The class
-// follows in the next two registers, which later expressions overwrite.
+// lookupPool finds the packet's frontend by the key that loadKey builds, and leaves its pool ID in poolRegister. It
+// also fills the next two registers, which callers may overwrite.
 func (f *Family) lookupPool(loadKey []nfnl.Expr) []nfnl.Expr {
 	return append(slices.Clip(loadKey), f.lookupFrontend())
 }
@@ -229,8 +229,8 @@ func (f *Family) lookupPool(loadKey []nfnl.Expr) []nfnl.Expr {
 // forwardToRandomEndpoint picks a random slot of the pool and forwards the connection to the slot's endpoint.
 func (t Table) forwardToRandomEndpoint(c Class) []nfnl.Expr {
 	pool := t.poolRegister()
-	// The key of SetSlot is the pool ID and the random number in pool+1. The result is an unused word in pool+2, and the
-	// endpoint ID in pool+3.
+	// Map the pool ID and a random slot number to an endpoint ID, and that ID to the endpoint's address. The registers
+	// hold the slot number in pool+1, padding in pool+2 and the endpoint ID in pool+3.
 	lookupEndpoint := exprs(
 		nfnl.LookupMap(SetSlot, pool, pool+2),
 		nfnl.LookupMap(SetEndpoint, pool+3, nfnl.R(0)),
@@ -243,8 +243,8 @@ func (f *Family) countAndForward() []nfnl.Expr {
 	return append(f.countForPool(model.Forward), nfnl.Counter(), nfnl.DNAT(f.ID, nfnl.R(0), nfnl.R(f.addrWords)))
 }
 
-// loadClientAddr returns an expression that loads the client's address into the registers after the pool ID. Together
-// they form the key of SetAffinity and SetSourceRanges, which starts at register key and ends before nextFree.
+// loadClientAddr returns an expression that loads the client's address right after the pool ID. Session affinity and
+// source ranges are looked up by this pair. key is the pair's first register, and nextFree the first one after it.
 func (f *Family) loadClientAddr() (load nfnl.Expr, key, nextFree nfnl.Reg) {
 	key = f.poolRegister()
 	nextFree = key + 1 + nfnl.Reg(f.addrWords)
@@ -273,11 +273,11 @@ func (t Table) forwardNewClient(c Class) []nfnl.Expr {
 	loadClient, key, result := t.loadClientAddr()
 	deleteOldEntry := exprs(loadClient, nfnl.Dynset(SetAffinity, nfnl.DynsetDelete, key, key, 0))
 
-	// The key of SetSlot is the pool ID followed by the random number. The pool ID is copied into place by a bitwise
-	// operation that changes no bit.
+	// The slot lookup needs the pool ID and a random number in adjacent registers. The Bitwise expression below changes no
+	// bit, and only copies the pool ID there.
 	slotKey := nfnl.R(12)
 	if t.Is6 {
-		slotKey = nfnl.R(3) // part of the address in R0, which is no longer needed; all other registers are in use
+		slotKey = nfnl.R(3) // with IPv6 no register is free, so overwrite part of an address that is no longer needed
 	}
 	chooseEndpoint := exprs(
 		nfnl.Bitwise(key, slotKey, nfnl.NativeU32(math.MaxUint32), nfnl.NativeU32(0)),

@@ -14,8 +14,8 @@ import (
 // NumVerdicts is the number of model.Verdict values. A pool can have one counter for each.
 const NumVerdicts = model.Drop + 1
 
-// FallbackCounter is the catch-all element of SetCount. It matches if another process has deleted a pool's counter, so
-// that the pool loses only its count and not its connections.
+// FallbackCounter is the catch-all element of SetCount. The rules count a connection by looking up its pool's counter,
+// and stop if that lookup fails. The catch-all keeps connections working if another process has deleted the counter.
 var FallbackCounter = Element{Set: SetCount}
 
 // countForPool increments the pool's counter for a verdict, by looking it up in SetCount. It expects the pool ID in
@@ -25,8 +25,8 @@ func (f *Family) countForPool(verdict model.Verdict) []nfnl.Expr {
 	return exprs(nfnl.Immediate(pool+1, nfnl.NativeU32(uint32(verdict))), nfnl.Lookup(SetCount, pool))
 }
 
-// countingRules returns the rules of chainCountRefused or chainCountDropped. They count the connection for its pool, and then go
-// to verdictChain, which refuses or drops it.
+// countingRules returns rules that add a connection to its pool's counter for verdict. They then go to verdictChain,
+// which refuses or drops the connection.
 func (t Table) countingRules(chain string, verdict model.Verdict, verdictChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	for _, loadKey := range t.frontendKeyLoaders() {

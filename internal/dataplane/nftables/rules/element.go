@@ -15,15 +15,15 @@ import (
 // Element is a decoded element of one of the ServiceSets. Set determines which other fields are used.
 type Element struct {
 	Set      SetName
-	Key      nftables.Key   // key of SetService and SetMasquerade; the sets of plain addresses use only Key.Addr
-	Pool     uint32         // data of SetService; key of SetSlot, SetSourceRanges and SetCount (0 for FallbackCounter)
-	Prefix   netip.Prefix   // key of SetSourceRanges
-	Slot     uint32         // key of SetSlot
-	Endpoint uint32         // data of SetSlot; key of SetEndpoint
-	Target   netip.AddrPort // data of SetEndpoint
-	Class    Class          // data of SetService; key of SetClass
-	Verdict  model.Verdict  // key of SetCount
-	Label    string         // comment in SetService, which names the pool and its Service
+	Key      nftables.Key   // the frontend; a set of plain addresses, such as ClusterIPs, uses only Key.Addr
+	Pool     uint32         // ID of the endpoint pool that the element belongs or points to
+	Prefix   netip.Prefix   // an allowed client CIDR from loadBalancerSourceRanges
+	Slot     uint32         // position in the pool's list of endpoints
+	Endpoint uint32         // ID of the endpoint
+	Target   netip.AddrPort // the endpoint's address and port, to which connections are DNATed
+	Class    Class          // selects the chain that handles the frontend's connections
+	Verdict  model.Verdict  // the outcome that a counter counts: forward, reject or drop
+	Label    string         // the Service and port of a frontend, stored as the element's comment
 }
 
 // KeyOnly returns the element without its data. Two elements with the same key are the same element.
@@ -185,7 +185,6 @@ func (en *Encoder) Decode(set SetName, raw nfnl.Element) (e Element, ok bool) {
 	return e, valid && sameBytes(encoded, raw)
 }
 
-// sameBytes reports whether two encoded elements have the same key and data.
 func sameBytes(a, b nfnl.Element) bool {
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.KeyEnd, b.KeyEnd) && bytes.Equal(a.Data, b.Data)
 }

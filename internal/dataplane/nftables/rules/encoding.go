@@ -69,7 +69,6 @@ func (r *fieldReader) readFrontendKey() nftables.Key {
 	}
 }
 
-// prefixBounds returns the first and the last address of a prefix.
 func prefixBounds(p netip.Prefix) (first, last netip.Addr) {
 	first = p.Masked().Addr()
 	b := first.AsSlice()

@@ -11,7 +11,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// Register numbers. The key of SetService occupies the registers from regFrontendKey up to, but not including, regAfterKey.
+// Numbers of nftables registers. The rules build a packet's frontend key (scope, address, protocol and port) in
+// consecutive registers, starting at regFrontendKey.
 const (
 	regFirst       = 0
 	regFrontendKey = 1
@@ -28,7 +29,6 @@ func (f *Family) loadAddr(offset uint32, register int) nfnl.Expr {
 	return nfnl.Payload(nfnl.NetworkHeader, offset, f.addrLen, nfnl.R(register))
 }
 
-// matchProtocol compares the packet's L4 protocol with a protocol number.
 func matchProtocol(op nfnl.CmpOp, protocol byte) []nfnl.Expr {
 	return exprs(nfnl.Meta(nfnl.MetaL4Proto, nfnl.R(0)), nfnl.Cmp(op, nfnl.R(0), []byte{protocol}))
 }
@@ -42,9 +42,10 @@ func (f *Family) matchScopeInside(offset uint32) []nfnl.Expr {
 	)
 }
 
-// loadScope loads the packet's scope into regFrontendKey. The scope is Inside if the source address or the incoming interface
-// belongs to a pod or to the node. A rule cannot branch, and old kernels cannot combine two registers, so a third map
-// computes this "or".
+// loadScope determines whether a packet comes from inside the cluster, and stores the result in regFrontendKey. A
+// packet is inside if its source address or its incoming interface belongs to a pod or to the node.
+//
+// The "or" is a lookup in SetCombinedScope, because a rule cannot branch and old kernels cannot combine two registers.
 func (f *Family) loadScope() []nfnl.Expr {
 	return exprs(
 		f.loadAddr(f.saddrOffset, regFirst),
@@ -68,14 +69,15 @@ func (f *Family) loadDestination(loadAddr nfnl.Expr) []nfnl.Expr {
 	)
 }
 
-// loadFrontendKey loads the packet's key for SetService (scope . address . protocol . port) into the registers from regFrontendKey on.
+// loadFrontendKey loads the packet's key for SetService (scope . address . protocol . port) into the registers from
+// regFrontendKey on.
 func (f *Family) loadFrontendKey() []nfnl.Expr {
 	return append(f.loadScope(), f.loadDestination(f.loadDestAddr())...)
 }
 
-// lookupFrontend looks up the loaded key in SetService, and loads the data into the four registers from regAfterKey on.
-// Rules that only test whether the key exists load the data too, because Linux before 6.5 rejects a map lookup that
-// loads nothing.
+// lookupFrontend looks up the loaded key in SetService, and stores the value in the four registers after the key. It
+// does so even for rules that ignore the value, because Linux before 6.5 rejects a map lookup without a destination
+// register.
 func (f *Family) lookupFrontend() nfnl.Expr {
 	return nfnl.LookupMap(SetService, nfnl.R(regFrontendKey), nfnl.R(f.regAfterKey()))
 }
@@ -85,16 +87,16 @@ func loadScopeOutside() []nfnl.Expr {
 	return exprs(nfnl.Immediate(nfnl.R(regFrontendKey), nfnl.NativeU32(uint32(model.Outside))))
 }
 
-// matchNodePort matches packets to a NodePort at a local address that serves NodePorts. Like loadDestination, it loads
-// the key except for the scope, but with the unspecified address. It does not match loopback addresses, whose NodePorts
-// package localhost serves.
+// matchNodePort matches packets that go to a NodePort on one of the node's addresses. It also loads their frontend key,
+// except for the scope. Loopback addresses do not match, because package localhost serves NodePorts there.
 func (t Table) matchNodePort() []nfnl.Expr {
 	loopback := []byte{127} // shorter than an address, so only the first byte is compared
 	if t.Is6 {
 		loopback = netip.IPv6Loopback().AsSlice()
 	}
 
-	// NodePorts are stored under the unspecified address. Look that key up, and then check the real destination.
+	// NodePorts are stored under the address 0.0.0.0 or ::. Look up the port with that address, and then check that the
+	// packet's real destination accepts NodePort traffic.
 	loadUnspecified := nfnl.Immediate(nfnl.R(regFrontendKey+1), make([]byte, t.addrLen))
 	daddr := t.regAfterKey()
 	match := append(t.loadDestination(loadUnspecified),
@@ -103,7 +105,8 @@ func (t Table) matchNodePort() []nfnl.Expr {
 		nfnl.Cmp(nfnl.NotEqual, nfnl.R(daddr), loopback),
 		nfnl.Lookup(SetNodePorts, nfnl.R(daddr)),
 	)
-	// Without the fib expression, SetNodePorts holds only local addresses, so no route lookup is needed.
+	// On a kernel without the fib expression, SetNodePorts lists only local addresses, so the route lookup below is not
+	// needed.
 	if t.NoFib {
 		return match
 	}
@@ -114,8 +117,8 @@ func (t Table) matchNodePort() []nfnl.Expr {
 	)
 }
 
-// frontendKeyLoaders returns the alternative expression lists that load a packet's key, in the order in which the rules try
-// them: first with the destination address, then as a NodePort.
+// frontendKeyLoaders returns the ways to build a packet's frontend key, in the order in which the rules try them. The
+// first uses the packet's destination address. The second, if enabled, uses 0.0.0.0 or :: to find a NodePort.
 func (t Table) frontendKeyLoaders() [][]nfnl.Expr {
 	if t.NodePortsOnAllAddrs {
 		return [][]nfnl.Expr{t.loadFrontendKey(), append(t.loadScope(), t.matchNodePort()...)}

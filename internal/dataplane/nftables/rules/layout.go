@@ -23,38 +23,40 @@ var NodeSets = []SetName{SetScope, SetLink, SetCombinedScope, SetServiceCIDRs, S
 // MaxSlots is the largest number of slots that a pool can have.
 const MaxSlots = 1 << 20
 
-// The sets and maps of a table, each with its key and, after the arrow, its data. A 0 in the data is an unused word. It
-// precedes data that is the key of another lookup, because nft 1.0.6 aborts when it lists a rule whose lookup key
-// starts at the first word of another lookup's result.
+// The names of the table's sets and maps. Each comment shows the key, and for a map "-> value". A dot joins fields, as
+// in nft syntax.
+//
+// A leading 0 in a value is padding. It works around nft 1.0.6, which crashes when it lists a rule that uses the first
+// word of one lookup's result as the key of another lookup.
 const (
-	SetScope         = "scope"   // source address (intervals)             -> 0 . scope
-	SetLink          = "link"    // incoming interface name (intervals)    -> scope
-	SetCombinedScope = "either"  // source scope . interface scope         -> 0 . scope
-	SetNode          = "node"    // keyNodeAddr or keyInsideSNATAddr        -> the node's own address
-	SetServiceCIDRs  = "range"   // addresses in the Service CIDRs (intervals)
-	SetService       = "svc"     // scope . address . protocol . port      -> 0 . pool . slots . affinity
-	SetClass         = "class"   // slots . affinity                       -> goto the class's chain
-	SetSlot          = "slot"    // pool . slot number                     -> 0 . endpoint
-	SetEndpoint      = "ep"      // endpoint                               -> address . port
-	SetAffinity      = "aff"     // pool . client address                  -> 0 . endpoint; the rules fill this map
-	SetSourceRanges  = "allow"   // pool . client address (ranges), from spec.loadBalancerSourceRanges
-	SetMasquerade    = "masq"    // scope . address . protocol . port of connections to masquerade
-	SetHairpin       = "hairpin" // address . address of endpoints on this node
+	SetScope         = "scope"   // source address range -> 0 . scope (inside or outside the cluster)
+	SetLink          = "link"    // incoming interface name -> scope (inside or outside the cluster)
+	SetCombinedScope = "either"  // source scope . interface scope -> 0 . scope (inside if either is inside)
+	SetNode          = "node"    // keyNodeAddr or keyInsideSNATAddr -> the node's own address
+	SetServiceCIDRs  = "range"   // the Service CIDRs, as address ranges
+	SetService       = "svc"     // scope . address . protocol . port -> 0 . pool ID . slot count . affinity timeout
+	SetClass         = "class"   // slot count . affinity timeout -> goto the chain that picks an endpoint
+	SetSlot          = "slot"    // pool ID . random slot number -> 0 . endpoint ID
+	SetEndpoint      = "ep"      // endpoint ID -> address . port
+	SetAffinity      = "aff"     // pool ID . client address -> 0 . endpoint ID; filled by the rules
+	SetSourceRanges  = "allow"   // pool ID . allowed client CIDR, from spec.loadBalancerSourceRanges
+	SetMasquerade    = "masq"    // the frontends whose connections are masqueraded
+	SetHairpin       = "hairpin" // each local endpoint's IP twice, to match a pod that connects to itself
 	SetVIP           = "vip"     // ClusterIPs; ports without a frontend refuse connections
 	SetLB            = "lb"      // LoadBalancer IPs; they answer pings, and ports without a frontend drop packets
 	SetPassthrough   = "pass"    // ClusterIPs that another process serves
-	SetCount         = "count"   // pool . verdict, with a connection counter
+	SetCount         = "count"   // pool ID . verdict; each element counts connections
 
-	SetNodePorts = "nodeports" // addresses that serve NodePorts if the machine has them (intervals)
+	SetNodePorts = "nodeports" // address ranges in which the node's addresses accept NodePort traffic
 )
 
 // The keys of SetNode.
 const (
-	// keyNodeAddr selects the address that answers pings, and that is the SNAT source on the pod interfaces of
-	// `minato up`.
+	// keyNodeAddr is the key of the node's own address. Pings to LoadBalancer IPs are sent there, and `minato up` uses it
+	// as the SNAT source toward pods.
 	keyNodeAddr = 0
-	// keyInsideSNATAddr selects the SNAT source for connections to addresses of scope Inside. If the element is missing,
-	// they get the address of the outgoing interface.
+	// keyInsideSNATAddr is the key of the SNAT source for connections to a pod or to the node itself. Without this
+	// element, such connections get the address of the outgoing interface.
 	keyInsideSNATAddr = 1
 )
 

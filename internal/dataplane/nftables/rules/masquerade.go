@@ -9,9 +9,11 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// MasqueradeMark is the packet mark bit that requests masquerading of the packet's connection. A mark is needed because
-// the decision depends on the incoming interface, which postrouting does not always know. It is kube-proxy's bit,
-// because CNI plugins leave that bit alone, and flannel does not masquerade such packets itself.
+// MasqueradeMark is the packet mark bit that tells the postrouting chain to masquerade a connection. The decision is
+// made earlier, because it depends on the incoming interface, which postrouting does not always know.
+//
+// kube-proxy uses the same bit. CNI plugins therefore leave it alone, and flannel does not masquerade such packets
+// itself.
 const MasqueradeMark = 1 << 14
 
 // setMasqueradeMark sets the packet's MasqueradeMark bit to mark, which is MasqueradeMark or 0. The other bits keep
@@ -24,9 +26,9 @@ func setMasqueradeMark(mark uint32) []nfnl.Expr {
 	)
 }
 
-// localOriginRules returns the rules that decide whether to masquerade a connection that starts on the node. Such a
-// connection uses the same pools as pods do. But the kernel chose its source address to reach the frontend, and the
-// endpoint may have no route back to that address.
+// localOriginRules returns the rules that decide whether to masquerade a connection that starts on the node. The kernel
+// chose the source address for the route to the Service IP. After DNAT, the endpoint may have no route back to that
+// address.
 func (t Table) localOriginRules() []nfnl.Rule {
 	next := goTo(chainFrontend)
 	masquerade := setMasqueradeMark(MasqueradeMark)
@@ -37,8 +39,8 @@ func (t Table) localOriginRules() []nfnl.Rule {
 	)
 
 	return []nfnl.Rule{
-		// The first matching rule decides. A source of scope Inside is kept. Any other source is masqueraded, except at a
-		// ClusterIP that does not masquerade connections from other machines either.
+		// The first matching rule decides. A source address inside the cluster is kept. Other sources are masqueraded, unless
+		// the destination is a ClusterIP that also keeps the source of clients on other machines.
 		t.newRule(chainLocalOrigin, "source is inside", t.matchScopeInside(t.saddrOffset), next),
 		t.newRule(chainLocalOrigin, "masquerade as for other machines", masqueradedFromOutside, masquerade, next),
 		t.newRule(chainLocalOrigin, "ClusterIP", t.matchDestAddrIn(SetVIP), next),
@@ -54,7 +56,7 @@ func (t Table) postroutingRules() []nfnl.Rule {
 	scratch := nfnl.R(0)
 	notTranslated := nfnl.MatchBits(nfnl.Ct(nfnl.CtStatus, scratch), nfnl.CtStatusDNAT, bitIsClear)
 	isMarked := nfnl.MatchBits(nfnl.Meta(nfnl.MetaMark, scratch), MasqueradeMark, bitIsSet)
-	// An endpoint that connects to itself is found by its source and destination address, in adjacent registers.
+	// A hairpin connection goes from an endpoint to itself. SetHairpin is keyed by source and destination address.
 	isHairpin := exprs(
 		t.loadAddr(t.saddrOffset, 0),
 		t.loadAddr(t.daddrOffset, t.addrWords),
@@ -69,10 +71,11 @@ func (t Table) postroutingRules() []nfnl.Rule {
 		t.newRule(chainPostrouting, "masquerade", isMarked, setMasqueradeMark(0), countedVerdict(nfnl.Goto, chainChooseSNAT)),
 		t.newRule(chainPostrouting, "to itself", isHairpin, countedVerdict(nfnl.Goto, chainChooseSNAT)),
 
-		// Choose the new source. Nodes that the command `minato up` created use their own address for their pods and for
-		// themselves. Everything else gets the address of the outgoing interface.
+		// Choose the SNAT address. A node of `minato up` uses its own IP for traffic to its pods and to itself. All other
+		// traffic gets the address of the outgoing interface.
 		t.newRule(chainChooseSNAT, "pod link of minato up", toPodInterface, t.snatToNodeAddr(keyNodeAddr)),
-		t.newRule(chainChooseSNAT, "inside a node of minato up", t.matchScopeInside(t.daddrOffset), t.snatToNodeAddr(keyInsideSNATAddr)),
+		t.newRule(chainChooseSNAT, "inside a node of minato up", t.matchScopeInside(t.daddrOffset),
+			t.snatToNodeAddr(keyInsideSNATAddr)),
 		t.newRule(chainChooseSNAT, "address of the outgoing link", exprs(nfnl.Masquerade())),
 	}
 }

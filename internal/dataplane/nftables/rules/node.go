@@ -18,8 +18,8 @@ func (f *Family) NodeElements(plan nftables.NodePlan, serviceCIDRs []netip.Prefi
 	sourceScopes := []nfnl.Element{{CatchAll: true, Data: outside}}
 	sourceScopes = append(sourceScopes, f.intervalElements(plan.InsideCIDRs, inside)...)
 
-	// SetCombinedScope yields Outside only if both scopes are Outside. That scope is 0, so the padded value doubles as the
-	// key.
+	// A packet is Outside only if both its source address and its interface are Outside. The key for that case is two zero
+	// words, the same bytes as the variable outside.
 	return map[SetName][]nfnl.Element{
 		SetScope:         sourceScopes,
 		SetLink:          interfaceScopeElements(plan.PodInterfaces),
@@ -53,8 +53,8 @@ func (f *Family) nodeAddrElements(plan nftables.NodePlan) []nfnl.Element {
 func interfaceScopeElements(pods model.InterfaceMatcher) []nfnl.Element {
 	elements := []nfnl.Element{{CatchAll: true, Data: appendUint32(nil, uint32(model.Outside))}}
 
-	// addInside adds the interval of all names that equal name up to and including the byte at lastIndex. Incrementing
-	// that byte gives the first name after the interval.
+	// addInside marks the interfaces that start with the first lastIndex+1 bytes of name as Inside. The set stores ranges,
+	// so the prefix "veth" becomes the range from "veth" to "veti".
 	addInside := func(name string, lastIndex int) {
 		end := nfnl.InterfaceName(name)
 		end[lastIndex]++

@@ -16,7 +16,7 @@
 // of a map's data.
 //
 //	                         R0     R1     R2     R3        R4    R5   R6    R7       R8        R9
-//	loadKey                  -      scope  addr   protocol  port
+//	loadFrontendKey          -      scope  addr   protocol  port
 //	lookupPool                                                    -    pool  slots    affinity
 //	forwardToRandomEndpoint                                            pool  random   -         endpoint
 //	countForPool                                                       pool  verdict
@@ -43,14 +43,14 @@ const (
 	chainOutput             = "output"
 	chainForward            = "forward"
 	chainPostrouting        = "postrouting"
-	chainLocalOrigin        = "own"      // handles connections to frontends that start on the node
+	chainLocalOrigin        = "own"      // handles the node's own connections to frontends
 	chainFrontend           = "frontend" // handles all connections to frontends
-	chainUnmatchedServiceIP = "vip"      // handles packets to the Service CIDRs that match no frontend
-	chainChooseSNAT         = "source"   // chooses the source address for SNAT
+	chainUnmatchedServiceIP = "vip"      // handles packets to a Service CIDR that match no frontend
+	chainChooseSNAT         = "source"
 	chainReject             = "reject"
 	chainDrop               = "drop"
-	chainCountRefused       = "count-refused" // counts a refused connection for its Service, then goes to chainReject
-	chainCountDropped       = "count-dropped" // counts a dropped connection for its Service, then goes to chainDrop
+	chainCountRefused       = "count-refused" // counts a connection, then goes to chainReject
+	chainCountDropped       = "count-dropped" // counts a connection, then goes to chainDrop
 )
 
 // Table generates the rules of one nftables table. The rules contain no addresses or ports of Services, so they never
@@ -60,7 +60,8 @@ type Table struct {
 	Name string
 	// MaxAffinityClients is the number of clients that session affinity can remember.
 	MaxAffinityClients int
-	// NodePortsOnAllAddrs adds the rules for frontends with the unspecified address.
+	// NodePortsOnAllAddrs adds the rules that serve NodePorts on any local address. Such NodePorts are stored under the
+	// address 0.0.0.0 or ::.
 	NodePortsOnAllAddrs bool
 	// ConntrackLiberal omits the rules that drop invalid packets, as kube-proxy does with nf_conntrack_tcp_be_liberal.
 	ConntrackLiberal bool
@@ -99,7 +100,6 @@ func (t Table) Chains() []nfnl.Chain {
 	}
 }
 
-// newRule returns a rule that consists of the expressions in parts, in order.
 func (t Table) newRule(chain, comment string, parts ...[]nfnl.Expr) nfnl.Rule {
 	rule := nfnl.Rule{Family: t.ID, Table: t.Name, Chain: chain, Comment: comment}
 	for _, part := range parts {
@@ -124,7 +124,6 @@ func returnFromChain() []nfnl.Expr {
 	return exprs(nfnl.ImmediateVerdict(nfnl.Verdict{Code: nfnl.Return}))
 }
 
-// matchDestAddrIn matches packets whose destination address is in a set.
 func (f *Family) matchDestAddrIn(set SetName) []nfnl.Expr {
 	return exprs(f.loadAddr(f.daddrOffset, 0), nfnl.Lookup(set, nfnl.R(0)))
 }
@@ -145,7 +144,6 @@ func (t Table) StaticRules() []nfnl.Rule {
 	)
 }
 
-// rejectAndDropRules returns the rules of chainReject and chainDrop.
 func (t Table) rejectAndDropRules() []nfnl.Rule {
 	isTCP := matchProtocol(nfnl.Equal, byte(model.TCP))
 	return []nfnl.Rule{
@@ -158,15 +156,17 @@ func (t Table) rejectAndDropRules() []nfnl.Rule {
 // unmatchedServiceIPRules returns the rules for packets to the Service CIDRs that match no frontend.
 func (t Table) unmatchedServiceIPRules() []nfnl.Rule {
 	return []nfnl.Rule{
-		t.newRule(chainUnmatchedServiceIP, "answered by others", t.matchDestAddrIn(SetPassthrough), countedVerdict(nfnl.Return, "")),
+		t.newRule(chainUnmatchedServiceIP, "answered by others", t.matchDestAddrIn(SetPassthrough),
+			countedVerdict(nfnl.Return, "")),
 		t.newRule(chainUnmatchedServiceIP, "no such port", t.matchDestAddrIn(SetVIP), countedVerdict(nfnl.Goto, chainReject)),
 		t.newRule(chainUnmatchedServiceIP, "no such Service", countedVerdict(nfnl.Drop, "")),
 	}
 }
 
 // forwardRules returns the rules that drop invalid TCP packets, and packets to unused ports of LoadBalancer IPs.
-// Invalid packets are dropped only if they belong to a pod or to one of this node's endpoints. For connections between
-// other machines, this node may see only one direction.
+//
+// Invalid packets are dropped only if they belong to a pod or a local endpoint. For traffic between other machines the
+// node may see just one direction, so conntrack cannot judge it.
 func (t Table) forwardRules() []nfnl.Rule {
 	drop := countedVerdict(nfnl.Drop, "")
 
@@ -188,8 +188,8 @@ func (t Table) forwardRules() []nfnl.Rule {
 	return append(rules, t.newRule(chainForward, "no such port of a load balancer", t.matchDestAddrIn(SetLB), drop))
 }
 
-// dnatBaseChainRules returns the rules of a base chain that performs DNAT. If a connection's destination is a frontend, the
-// rules go to targetChain. They also handle other packets to the Service CIDRs, and pings to LoadBalancer IPs.
+// dnatBaseChainRules returns the rules of a base chain that performs DNAT. If a connection's destination is a frontend,
+// the rules go to targetChain. They also handle other packets to the Service CIDRs, and pings to LoadBalancer IPs.
 func (t Table) dnatBaseChainRules(chain, targetChain string) []nfnl.Rule {
 	var rules []nfnl.Rule
 	add := func(comment string, parts ...[]nfnl.Expr) {
@@ -198,7 +198,8 @@ func (t Table) dnatBaseChainRules(chain, targetChain string) []nfnl.Rule {
 	loadDaddr := t.loadAddr(t.daddrOffset, 0)
 
 	if t.NodePortsOnAllAddrs {
-		// A packet to the unspecified address would match the key of a NodePort, on any interface.
+		// NodePorts are stored under 0.0.0.0 or ::. Skip packets that really have this destination, because they would match
+		// a NodePort on any interface.
 		isUnspecified := exprs(loadDaddr, nfnl.Cmp(nfnl.Equal, nfnl.R(0), make([]byte, t.addrLen)))
 		add("unspecified address", isUnspecified, returnFromChain())
 	}
@@ -224,7 +225,8 @@ func (t Table) frontendRules() []nfnl.Rule {
 	// The lookup in SetService leaves the class in the registers after the pool ID.
 	classRegister := t.poolRegister() + 1
 	for _, loadKey := range t.frontendKeyLoaders() {
-		add("masquerade", loadKey, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regFrontendKey))), setMasqueradeMark(MasqueradeMark))
+		add("masquerade", loadKey, exprs(nfnl.Lookup(SetMasquerade, nfnl.R(regFrontendKey))),
+			setMasqueradeMark(MasqueradeMark))
 		add("to its class", loadKey, exprs(t.lookupFrontend(), nfnl.LookupVerdict(SetClass, classRegister)))
 	}
 	// The frontend exists, but its class has no chain. Drop the packet instead of letting it pass without DNAT.
@@ -232,8 +234,8 @@ func (t Table) frontendRules() []nfnl.Rule {
 		add("without a class", loadKey, exprs(t.lookupFrontend()), countedVerdict(nfnl.Drop, ""))
 	}
 
-	// The entry rules found the frontend for scope Outside, but it is gone for this packet's scope. That can happen after
-	// a restart, when the two scopes of a removed frontend may be deleted one after the other.
+	// The frontend exists for clients outside the cluster, but not for this client. This can happen after a restart, when
+	// the inside and outside entries of a removed frontend are deleted separately.
 	add("no longer a frontend", setMasqueradeMark(0), t.gotoIfInServiceCIDRs())
 	return rules
 }
@@ -243,7 +245,7 @@ func (f *Family) gotoIfInServiceCIDRs() []nfnl.Expr {
 	return append(f.matchDestAddrIn(SetServiceCIDRs), countedVerdict(nfnl.Goto, chainUnmatchedServiceIP)...)
 }
 
-// invalidPacketRuleComment marks the rules that drop invalid packets. They count single packets instead of connections.
+// invalidPacketRuleComment identifies the rules that drop invalid packets, so that CountConnections can skip them.
 const invalidPacketRuleComment = "not in order"
 
 // matchInvalidTCP matches TCP packets that conntrack does not recognize as part of a connection. Conntrack does not
@@ -254,7 +256,7 @@ func matchInvalidTCP() []nfnl.Expr {
 	return append(isInvalid, matchProtocol(nfnl.Equal, byte(model.TCP))...)
 }
 
-// pingRuleComment marks the rule that counts pings, which are not connections.
+// pingRuleComment identifies the rule that answers pings, so that CountConnections can skip it.
 const pingRuleComment = "ping"
 
 // answerPing DNATs echo requests for a LoadBalancer IP to the node's own address, so that the node answers them.

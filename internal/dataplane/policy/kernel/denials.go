@@ -20,7 +20,7 @@ func (a *Applier) activeTables() map[*node][]tableLayout {
 	tables := map[*node][]tableLayout{}
 	for _, n := range a.nodes {
 		if a.plan != nil {
-			tables[n] = n.tableLayouts()[:len(n.Families)] // omit the IPv6 fence, which records no denials
+			tables[n] = n.tableLayouts()[:len(n.Families)] // omit the table that only blocks IPv6; it records no denials
 		}
 	}
 	return tables
@@ -33,7 +33,7 @@ func (a *Applier) Denials() (denials []netpol.Denial, incompleteNodes []string) 
 		complete := true
 		for _, l := range tables {
 			for _, d := range netpol.Directions() {
-				// Append the elements of the denial set. If the listing starts over, restart discards the partial result.
+				// Append each recorded denial. If the kernel interrupts the listing, restart discards the partial result.
 				start := len(denials)
 				restart := func() { denials = denials[:start] }
 				collect := func(e nfnl.Element) { denials = append(denials, decodeDenial(n.Name, d, e)) }

@@ -48,7 +48,6 @@ func (a *Applier) ResetDeniedConnections() error {
 	err := a.forEachNode(func(n *node) error { return n.forEachFlow(collect) })
 	a.markProxyFlows(flows)
 
-	// Keep only the forbidden connections.
 	a.mu.Lock()
 	flows = slices.DeleteFunc(flows, func(f flow) bool { return a.plan == nil || f.allowedBy(a.plan) })
 	a.mu.Unlock()
@@ -63,7 +62,6 @@ func (a *Applier) ResetDeniedConnections() error {
 		err = errors.Join(err, f.node.conn.DeleteFlow(f.Flow))
 	}
 
-	// After an error, let the next call try again.
 	if err != nil {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -95,7 +93,7 @@ func (n *node) forEachFlow(yield func(flow)) error {
 					to:           tracked.ReplySrc,
 					openedByNode: slices.Contains(hostAddrs, tracked.Src.Addr()),
 				}
-				// Port 53 of the node's DNS server may be redirected, but policies apply to the original port.
+				// Queries to the node's DNS server may be redirected from port 53 to another port. Policies apply to port 53.
 				if tracked.Dst.Addr() == family.ClusterDNS && f.to.Addr() == family.ClusterDNS {
 					f.to = tracked.Dst
 				}
@@ -114,7 +112,7 @@ func (n *node) forEachFlow(yield func(flow)) error {
 // markProxyFlows finds the connections that an Ingress proxy has opened. It sets their source to the proxy's own
 // address, which is the one that policies check. It also attaches the proxy's socket, if that is known.
 func (a *Applier) markProxyFlows(flows []flow) {
-	proxies := map[connKey]netip.Addr{} // keyed by the connection as it leaves the proxy's node
+	proxies := map[connKey]netip.Addr{} // the proxy's address, by connection after NAT
 	for i := range flows {
 		f := &flows[i]
 		protocol := model.Protocol(f.Protocol)
@@ -123,7 +121,8 @@ func (a *Applier) markProxyFlows(flows []flow) {
 			f.proxySocket = a.lookupSocket(connKey{protocol: protocol, from: f.Src, to: f.Dst})
 		}
 
-		// A connection that the previous process opened has no tracked socket. It is recognized by its SNAT instead.
+		// If a previous minato process opened the connection, there is no tracked socket. Recognize it by its source address
+		// after SNAT.
 		hasProxySource := f.openedByNode && f.ReplyDst.Addr() == proxy
 		if f.proxySocket != nil || hasProxySource {
 			f.from = proxy
@@ -132,7 +131,7 @@ func (a *Applier) markProxyFlows(flows []flow) {
 		}
 	}
 
-	// A connection to a backend on another node has a second conntrack entry there, which needs the same source.
+	// If the backend is on another node, that node has its own conntrack entry. Give it the proxy's address too.
 	for i, f := range flows {
 		key := connKey{protocol: model.Protocol(f.Protocol), from: f.Src, to: f.Dst}
 		if proxy, ok := proxies[key]; ok {
@@ -152,7 +151,8 @@ func (f flow) allowedBy(plan *policy.Plan) bool {
 		return false
 	}
 
-	// A node may always reach its own pods. The Ingress proxy's node checks the proxy's connections to all pods.
+	// Check ingress for this node's pods, unless the node itself opened the connection. For the Ingress proxy, check it
+	// wherever the destination pod runs.
 	ingressApplies := (f.podCIDR.Contains(to) && !f.openedByNode) || (byProxy && plan.HasPod(to))
 	return !ingressApplies || plan.Allows(netpol.Ingress, to, f.from, protocol, f.to.Port())
 }

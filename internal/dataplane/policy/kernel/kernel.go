@@ -49,7 +49,7 @@ type Applier struct {
 	members           map[netip.Addr]*policy.Member
 	tooLargeReasons   map[model.ObjectName]string // policies that are too large on their own
 	overBudgetReasons map[model.ObjectName]string // policies that do not fit alongside the others
-	plan              *policy.Plan                // nil if there are no policies, or if the kernel may differ
+	plan              *policy.Plan                // nil without policies, and after a failed rebuild
 	inSync            bool                        // the kernel matches the plan, or has no table and needs none
 	needsConnReset    bool                        // open connections may have become forbidden
 	lastComparedAt    time.Time                   // when the kernel's elements last matched the plan
@@ -122,7 +122,7 @@ func (a *Applier) recordPolicies(changed map[model.ObjectName]*model.NetworkPoli
 			retryOverBudget = true
 		}
 
-		// The reasons for a quarantine applied only to the previous version.
+		// Forget why the previous version of the policy was too large.
 		delete(a.tooLargeReasons, name)
 		delete(a.overBudgetReasons, name)
 		if p == nil {
@@ -180,7 +180,8 @@ func (a *Applier) DeniesEgress(pod netip.Addr, to netip.AddrPort) bool {
 	return !a.plan.Allows(netpol.Egress, pod, to.Addr(), model.TCP, to.Port())
 }
 
-// applySteps takes the results of Plan.Update or Plan.Reap, and applies each step to all nodes before the next one.
+// applySteps applies each step to all nodes before it starts the next. If planning failed with planErr, it only returns
+// that error.
 func (a *Applier) applySteps(steps []policy.Step, planErr error) error {
 	if planErr != nil {
 		return planErr
@@ -240,7 +241,7 @@ func (a *Applier) rebuild() error {
 		if plan, err = a.prepareTables(wasOverBudget); err != nil {
 			return err
 		}
-		waitForInFlightPackets() // until all proxy connections use the proxy's source address
+		waitForInFlightPackets() // let packets pass that the new proxy SNAT rule has missed
 		if err := a.forEachNode((*node).activateTable); err != nil {
 			return err
 		}
@@ -267,7 +268,7 @@ func (a *Applier) removeStaleTables(plan *policy.Plan) error {
 			n.tableName = "" // no table is in use, so staleTables returns all of them
 		}
 		stale[n], err = n.staleTables()
-		// Before the first table is deactivated, wait for packets that may have missed the new tables.
+		// Packets that entered before the new tables were active rely on the old ones. Wait for them, once for all nodes.
 		if len(stale[n]) > 0 && !hasStale {
 			hasStale = true
 			waitForInFlightPackets()
@@ -283,7 +284,8 @@ func (a *Applier) removeStaleTables(plan *policy.Plan) error {
 	return a.forEachNode(func(n *node) error { return n.deleteTables(stale[n]) })
 }
 
-// maxSmallPolicyElements is the size up to which a policy is never blamed when the kernel runs out of memory.
+// maxSmallPolicyElements protects small policies from quarantine. If the kernel runs out of memory and no policy has
+// more elements than this, policy size is not the cause.
 const maxSmallPolicyElements = 1000
 
 // prepareTables computes a plan and loads it into an inactive table on each node. If the policies do not fit into the
@@ -315,7 +317,8 @@ func (a *Applier) prepareTables(wasOverBudget map[model.ObjectName]string) (*pol
 			return nil, err
 		}
 
-		// In the first round, pick the same policies as last time, so that no working policy takes their place by chance.
+		// Start with the policies that were quarantined last time. Otherwise a working policy of similar size could be
+		// quarantined in their place.
 		var previous []*model.NetworkPolicy
 		for name := range wasOverBudget {
 			if p := policies[name]; p != nil && round == 1 {

@@ -19,8 +19,8 @@ type Node struct {
 	Name     string
 	Netns    netns.NS
 	Families []Family
-	// Commit, if not nil, is used to commit nftables batches. The Service Applier provides one, so that it does not
-	// mistake these commits for changes by another process.
+	// Commit, if not nil, commits nftables batches. It lets the code that programs Services know about these commits,
+	// which it would otherwise mistake for changes by another process.
 	Commit func(*nfnl.Batch) error
 }
 
@@ -29,12 +29,13 @@ type node struct {
 	Node
 	conn               *nfnl.Conn
 	auditOnly          bool
-	blocksIPv6FromPods bool   // see tableLayout.dropsPodToNodeOnly
+	blocksIPv6FromPods bool   // in an IPv4-only cluster, keep pods from reaching the node over IPv6
 	tableName          string // the table in use; empty if there is none
-	generation         uint32 // the ruleset generation at the last checkRules
+	generation         uint32 // nftables generation number at the last checkRules
 }
 
-// tableLayouts returns the layout of the table in use for each IP family, followed by the IPv6 fence if one is needed.
+// tableLayouts returns the layout of the node's current table for each IP family. In an IPv4-only cluster, it may add
+// an IPv6 table that blocks traffic from pods to the node.
 func (n *node) tableLayouts() (layouts []tableLayout) {
 	for _, f := range n.Families {
 		layouts = append(layouts, tableLayout{Family: f, name: n.tableName, auditOnly: n.auditOnly})
@@ -163,7 +164,7 @@ func (n *node) applyStep(step policy.Step) error {
 }
 
 // encodeElement yields the nftables elements for an element of the plan, each with the name of its set. It yields
-// nothing for an address of the other IP family, or for the IPv6 fence.
+// nothing for an address of the other IP family, or for the table that only blocks IPv6.
 func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Element] {
 	return func(yield func(string, nfnl.Element) bool) {
 		otherFamily := e.Addrs.IsValid() && e.Addrs.Addr().Is6() != l.ClusterDNS.Is6()
@@ -180,7 +181,7 @@ func (l tableLayout) encodeElement(e policy.Element) iter.Seq2[string, nfnl.Elem
 		secondKey := e.Key[1]
 
 		switch e.Set {
-		// A pod gets two elements: one with its subjects, and one that lets it connect to itself.
+		// A pod gets two elements: one selects its policies, and the other lets it connect to itself.
 		case policy.SetPod:
 			subjects := slices.Concat(value, nfnl.NativeU32(e.Value[1]))
 			if yield(set, nfnl.Element{Key: addr, Data: subjects}) {
@@ -253,7 +254,7 @@ func (n *node) compareWithPlan(plan *policy.Plan) error {
 	for _, l := range n.tableLayouts() {
 		planned := l.elementsBySet(plan.Elements())
 		for _, s := range l.buildSets() {
-			// Packets fill the dynamic sets, which record denials, so these are not part of the plan.
+			// Skip the sets that record denied connections. Packets fill them, so they are not part of the plan.
 			if s.Flags&nfnl.Dynamic != 0 {
 				continue
 			}

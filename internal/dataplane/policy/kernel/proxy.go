@@ -17,8 +17,8 @@ import (
 	"minato/internal/sys/netns"
 )
 
-// proxyMark is the socket mark that distinguishes the Ingress proxy's connections from the node's other connections.
-// The Service rules use the bits above proxyMarkMask.
+// proxyMark is the socket mark that identifies the Ingress proxy's connections. It uses only the bits in proxyMarkMask,
+// because the Service rules use higher bits.
 const (
 	proxyMark     = 0x00b7
 	proxyMarkMask = 0x3fff
@@ -29,10 +29,9 @@ const (
 type ProxyConnTracker struct {
 	mu                    sync.Mutex
 	sockets               map[connKey]socket
-	socketCountAfterPrune int // size of sockets after closed ones were last removed
+	socketCountAfterPrune int // len(sockets) after closed sockets were last removed
 }
 
-// connKey identifies a connection.
 type connKey struct {
 	protocol model.Protocol
 	from, to netip.AddrPort
@@ -127,5 +126,5 @@ func shutdownSocket(s socket) {
 	if _, ok := s.(*net.UDPConn); ok {
 		s.Close() // shutdown(2) alone does not end a UDP socket
 	}
-	withFD(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // fails only if it was just closed
+	withFD(s, func(fd int) { _ = unix.Shutdown(fd, unix.SHUT_RDWR) }) // fails only if the socket is already closed
 }

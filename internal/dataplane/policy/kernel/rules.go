@@ -16,8 +16,8 @@ import (
 	"minato/internal/sys/nfnl"
 )
 
-// TableNames returns the names that the policy table can have. There are several, because a new table is activated
-// before the old one is deleted. The third name is needed after an interrupted replacement.
+// TableNames returns the names that the policy table can have. Two are needed because a new table is activated before
+// the old one is deleted. If a crash leaves both active, the next table takes the third name.
 func TableNames() []string { return []string{"minato-policy-a", "minato-policy-b", "minato-policy-c"} }
 
 // A node records up to MaxDenials denied connections per direction and IP family. Each record expires DenialTTL after
@@ -28,14 +28,14 @@ const (
 )
 
 const (
-	podToItselfSet       = "self" // pairs of each pod address with itself
+	podToItselfSet       = "self" // matches a pod that connects to itself
 	chainForward         = "forward"
-	chainMidstream       = "stray" // packets that neither belong to a connection nor open one
+	chainMidstream       = "stray" // handles packets of connections that conntrack does not know
 	chainRejectMidstream = "end"
 )
 
-// denialChainName returns the name of the chain that handles denied packets in direction d. The set that records them has
-// the same name.
+// denialChainName returns the name of the chain that handles denied packets in direction d. The set that records them
+// has the same name.
 func denialChainName(d netpol.Direction) string { return string(d) + "-denied" }
 
 // Family holds a node's addresses for one IP family.
@@ -47,15 +47,15 @@ type Family struct {
 // tableLayout generates the sets and rules of one table. A rule must not read registers that an earlier rule set, so
 // each rule loads all its inputs: addresses start at R0, the subjects at R8, and the port key at R12.
 //
-// The data of each map starts with an unused zero word. Otherwise a lookup key could start at the first word of another
-// lookup's result, and nft 1.0.6 aborts when it lists such a rule. A grant's key is a subject followed by the result of
-// the class lookup, so it has a zero word in the middle.
+// Each map value starts with a zero word as padding. It works around nft 1.0.6, which crashes when it lists a rule that
+// uses the first word of one lookup's result as the key of another. Keys of SetGrant contain such a result, so they
+// include the padding: subject, 0, class.
 type tableLayout struct {
 	Family
 	name      string
 	auditOnly bool
-	// dropsPodToNodeOnly marks a table that only drops traffic from pods to the node, in an IP family that the cluster does not
-	// use. Pods could otherwise reach the node at its link-local address.
+	// dropsPodToNodeOnly marks the table for an IP family that the cluster does not use. That table only drops traffic
+	// from pods to the node, which they could otherwise reach at its link-local address.
 	dropsPodToNodeOnly bool
 }
 
@@ -138,13 +138,13 @@ func (l tableLayout) buildSets() []nfnl.Set {
 	return sets
 }
 
-// chain is an nftables chain with its rules.
 type chain struct {
 	nfnl.Chain
 	rules []exprs
 }
 
-// isFilterBaseChain reports whether c is a base chain of type filter. While these chains are empty, the table drops nothing.
+// isFilterBaseChain reports whether c is a base chain of type filter. While these chains are empty, the table drops
+// nothing.
 func (c chain) isFilterBaseChain() bool { return c.Type == "filter" }
 
 func (l tableLayout) newChain(name string, rules ...exprs) chain {
@@ -202,7 +202,8 @@ func (l tableLayout) buildChains() []chain {
 		return []chain{l.newChain("input", dropFromPods).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)}
 	}
 
-	// The forward and input chains first accept known connections, and reject packets of forgotten ones.
+	// The forward and input chains start by accepting established connections. They then reject packets from the middle of
+	// a connection that conntrack does not know.
 	accept := verdictExprs(nfnl.Accept, "")
 	acceptEstablished := slices.Concat(matchCtState(nfnl.CtStateEstablished|nfnl.CtStateRelated), accept)
 	preamble := append([]exprs{acceptEstablished}, l.midstreamPacketRules()...)
@@ -213,7 +214,8 @@ func (l tableLayout) buildChains() []chain {
 	forwardRules := slices.Concat(preamble, []exprs{jumpToPolicy(netpol.Egress), jumpToPolicy(netpol.Ingress)})
 	forward := l.newChain(chainForward, forwardRules...).withHook("filter", nfnl.Forward, nfnl.PriorityFilter+1)
 
-	// Port 53 may be redirected to another port, so DNS queries are checked before that, and not again on input.
+	// DNS queries may be redirected from port 53 to another port. Check them before that happens, while they still have
+	// the port that policies name.
 	dnsAddr := l.ClusterDNS.AsSlice()
 	acceptNonDNS := slices.Concat(matchValue(l.loadAddr(dstAddr, 0), nfnl.NotEqual, dnsAddr), accept)
 	dns := l.newChain("dns", acceptNonDNS, acceptEstablished, jumpToPolicy(netpol.Egress)).
@@ -228,8 +230,8 @@ func (l tableLayout) buildChains() []chain {
 	inputRules := slices.Concat(preamble, []exprs{acceptLocalDNS, jumpToPolicy(netpol.Egress)})
 	input := l.newChain("input", inputRules...).withHook("filter", nfnl.Input, nfnl.PriorityFilter+1)
 
-	// A node may always reach its own pods, but its Ingress proxy is subject to policies. So packets that have the proxy's
-	// mark, start on the node (interface 0) and go to a pod get a source address of their own.
+	// A node may always reach its own pods, but its Ingress proxy must obey policies. To tell them apart, SNAT the proxy's
+	// packets to a dedicated address. They have the proxy's mark, no incoming interface, and a pod as destination.
 	proxyAddr := netpol.ProxySourceAddr(l.PodCIDR).AsSlice()
 	loadMark := nfnl.Meta(nfnl.MetaMark, nfnl.R(0))
 	snatProxy := slices.Concat(
@@ -253,8 +255,9 @@ func (l tableLayout) buildChains() []chain {
 	)
 }
 
-// midstreamPacketRules returns the rules that catch packets from the middle of a connection that conntrack has forgotten. Without
-// them, such a connection would resume as a new one in the opposite direction as soon as its server sends a packet.
+// midstreamPacketRules returns the rules that catch packets from the middle of a connection that conntrack has
+// forgotten. Without them, such a connection would resume as a new one in the opposite direction as soon as its server
+// sends a packet.
 func (l tableLayout) midstreamPacketRules() []exprs {
 	if l.auditOnly {
 		return nil
@@ -272,7 +275,7 @@ func (l tableLayout) midstreamPacketRules() []exprs {
 	notInit := matchValue(byteAt(sctpChunkOffset), nfnl.NotEqual, []byte{sctpInit})
 	jumpToMidstream := verdictExprs(nfnl.Jump, chainMidstream)
 
-	// A packet is stray if conntrack does not consider it new, or if it is not the first packet of a handshake.
+	// Established connections were accepted earlier. Any other packet must be new to conntrack and start a handshake.
 	return []exprs{
 		slices.Concat(matchCtState(^uint32(nfnl.CtStateNew)), jumpToMidstream),
 		slices.Concat(matchProtocol(unix.IPPROTO_TCP), notSYN, jumpToMidstream),
@@ -280,15 +283,15 @@ func (l tableLayout) midstreamPacketRules() []exprs {
 	}
 }
 
-// midstreamPacketChains returns the chains that reject stray packets to or from isolated pods. A TCP sender gets an immediate
-// reset, as it would from the other end.
+// midstreamPacketChains returns the chains that reject packets of untracked connections to or from isolated pods. A TCP
+// sender gets an immediate reset.
 func (l tableLayout) midstreamPacketChains() []chain {
 	var isolated []exprs
 	for _, d := range netpol.Directions() {
 		isolated = append(isolated, slices.Concat(
 			matchPodInterface(d),
 			l.loadSubjects(d),
-			// The pod counts as isolated if either of its two subject IDs is not zero.
+			// Match if a policy isolates the pod in either direction, that is, if its two subject IDs are not both zero.
 			exprs{nfnl.Cmp(nfnl.NotEqual, nfnl.R(regSubjects), make([]byte, 8))},
 			verdictExprs(nfnl.Goto, chainRejectMidstream),
 		))
@@ -301,14 +304,14 @@ func (l tableLayout) midstreamPacketChains() []chain {
 	}
 }
 
-// The registers in which lookup results start. See tableLayout.
+// The first registers that hold a pod's subject IDs and the ID of a port list.
 const (
 	regSubjects = 8
 	regPortList = 12
 )
 
-// loadSubjects loads the egress and ingress subjects of the pod whose policies apply: the source for egress, and the
-// destination for ingress.
+// loadSubjects looks up the pod whose policies apply: the packet's source for egress, and its destination for ingress.
+// It loads the pod's two subject IDs, which identify its egress and ingress policies.
 func (l tableLayout) loadSubjects(d netpol.Direction) exprs {
 	podAddr := srcAddr
 	if d == netpol.Ingress {
@@ -318,7 +321,8 @@ func (l tableLayout) loadSubjects(d netpol.Direction) exprs {
 }
 
 // directionChains returns the chains that check a packet in direction d. They return to the calling chain if the packet
-// is allowed. A commit between two rules can make both miss, so a packet is checked a second time before it is denied.
+// is allowed. An update while the packet is being checked can make its lookups fail, so it is checked twice before it
+// is denied.
 func (l tableLayout) directionChains(d netpol.Direction) []chain {
 	retry := string(d) + "-again"
 	return slices.Concat(
@@ -336,7 +340,8 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 	notIsolated := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(subjectReg), nfnl.NativeU32(0))}
 	entry := l.newChain(name, slices.Concat(l.loadSubjects(d), notIsolated, verdictExprs(nfnl.Return, "")))
 
-	// The grant for any peer is stored under class 0. It applies if no grant for the peer's class allows the packet.
+	// The ports that are open to all peers are stored under class 0. Check them if the peer's own class does not allow the
+	// packet.
 	noClass := nfnl.Immediate(nfnl.R(subjectReg+1), make([]byte, 8))
 	anyPeerKey := append(l.loadSubjects(d), noClass)
 	anyPeerChain := l.newChain(name+"-anyone", grantRules(anyPeerKey, subjectReg, onMiss)...)
@@ -346,8 +351,8 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 		peerAddr = dstAddr
 	}
 
-	// Find the peer's class by longest prefix: one rule for each prefix length masks the address and looks it up. A match
-	// goes to a chain that checks the grant for that class.
+	// Find the peer's class by longest prefix match, with one rule for each prefix length. On a match, go to a chain that
+	// checks the ports allowed for that class.
 	chains := []chain{anyPeerChain}
 	for bits := l.ClusterDNS.BitLen(); bits >= 0; bits -= policy.PrefixStride {
 		mask := append(slices.Repeat([]byte{0xff}, bits/8), make([]byte, 4*l.addrWords()-bits/8)...)
@@ -368,8 +373,8 @@ func (l tableLayout) policyChains(d netpol.Direction, name, onMiss string) []cha
 	return append(chains, entry)
 }
 
-// grantRules returns the rules that allow a packet if its port is in the port list of a grant, and otherwise go to the
-// chain onMiss. loadKey must load the grant's key, starting at keyRegister.
+// grantRules returns the rules that allow a packet if the pod's policies open its port to the peer. Other packets go to
+// the chain onMiss. loadKey must load the key for SetGrant, starting at keyRegister.
 func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
 	lookupGrant := nfnl.LookupMap(string(policy.SetGrant), nfnl.R(keyRegister), nfnl.R(regPortList-1))
 	loadList := slices.Concat(loadKey, exprs{lookupGrant})
@@ -381,7 +386,7 @@ func grantRules(loadKey exprs, keyRegister int, onMiss string) []exprs {
 
 	matchPort := exprs{nfnl.Lookup(string(policy.SetPort), nfnl.R(regPortList))}
 	matchAllPorts := exprs{nfnl.Cmp(nfnl.Equal, nfnl.R(regPortList), nfnl.NativeU32(policy.AllPorts))}
-	// A page covers 256 ports, so its key is the port with the low byte cleared.
+	// SetPortPage stores blocks of 256 ports under their first port, so clear the port's low byte.
 	matchPage := exprs{
 		nfnl.Bitwise(portReg, portReg, []byte{0xff, 0}, []byte{0, 0}),
 		nfnl.Lookup(string(policy.SetPortPage), nfnl.R(regPortList)),
@@ -407,7 +412,7 @@ func (l tableLayout) denialChain(d netpol.Direction) chain {
 
 	// Record each denied connection in a set, keyed by source, destination, protocol and port. ICMP gets port 0.
 	portReg := nfnl.R(2*l.addrWords() + 1)
-	isNew := matchCtState(nfnl.CtStateNew) // excludes neighbor discovery
+	isNew := matchCtState(nfnl.CtStateNew) // does not match IPv6 neighbor discovery, which is not recorded
 	for _, p := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP, unix.IPPROTO_SCTP, l.icmpProtocol()} {
 		loadPort := loadDestinationPort(portReg)
 		if p == l.icmpProtocol() {
@@ -431,7 +436,6 @@ func (f Family) icmpProtocol() uint8 {
 	return unix.IPPROTO_ICMP
 }
 
-// addRules adds the rules of a chain to a batch.
 func (c chain) addRules(b *nfnl.Batch) {
 	for _, r := range c.rules {
 		b.AddRule(nfnl.Rule{Family: c.Family, Table: c.Table, Chain: c.Name, Exprs: r})
