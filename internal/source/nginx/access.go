@@ -28,7 +28,6 @@ var (
 
 // readCORS reads enable-cors and the cors-* annotations. The latter are validated even if CORS is disabled.
 func (r *reader) readCORS() {
-	// getNames reads a comma-separated list of methods or headers.
 	getNames := func(name, fallback string) string {
 		value := r.getString(name)
 		if !headerListPattern.MatchString(value) {
@@ -52,7 +51,8 @@ func (r *reader) readCORS() {
 		switch {
 		case corsOriginPattern.MatchString(origin):
 			cors.Origins = append(cors.Origins, strings.ToLower(origin))
-		case corsHostPattern.MatchString(origin): // a host without a scheme is only skipped
+		// ingress-nginx skips a host without a scheme, and does not allow all origins
+		case corsHostPattern.MatchString(origin):
 			r.reportProblem("cors-allow-origin", "%s is not an origin; write one like https://example.com", origin)
 		default:
 			r.reportHint("cors-allow-origin", "all origins are allowed, because %s is not an origin like https://example.com",
@@ -69,7 +69,6 @@ func (r *reader) readCORS() {
 	}
 }
 
-// readRateLimits reads the limit-* annotations, which limit bandwidth, request rate and connections.
 func (r *reader) readRateLimits() {
 	const (
 		maxLimit = 1_000_000

@@ -24,13 +24,12 @@ const logVariables = "request status body_bytes_sent bytes_sent request_length r
 
 var (
 	logVariablePattern = regexp.MustCompile(`\$(?:\w+|\{\w+\})`)
-	// logEscapePattern matches escape sequences and the gaps between quoted strings. ingress-nginx puts the format in
-	// single quotes, so nginx resolves the escapes and concatenates adjacent strings.
+	// logEscapePattern matches an escape sequence such as \", and the gap in 'a' 'b'. ingress-nginx wraps the log format
+	// in single quotes, so nginx resolves the escapes and joins adjacent quoted strings.
 	logEscapePattern = regexp.MustCompile(`\\["'\\tnr]|'\s+'`)
 	logEscapes       = map[string]string{`\"`: `"`, `\'`: `'`, `\\`: `\`, `\t`: "\t", `\n`: "\n", `\r`: "\r"}
 )
 
-// readAccessLog reads the ConfigMap keys that configure the access log.
 func (g *GlobalConfig) readAccessLog(keys *reader) {
 	log := &model.AccessLog{LogUnknownHosts: keys.getBool("enable-access-log-for-default-backend")}
 
@@ -49,7 +48,7 @@ func (g *GlobalConfig) readAccessLog(keys *reader) {
 		keys.reportHint("log-format-upstream", "these variables never have a value: $%s", strings.Join(unknown, ", $"))
 	}
 
-	// The skipped URLs have the same syntax as the lists of blocked headers, so borrow that parser.
+	// skip-access-log-urls has the same syntax as block-user-agents, so reuse the parser for that key.
 	var scratch GlobalConfig
 	if err := scratch.addBlockedHeaders("request_uri", keys.getString("skip-access-log-urls")); err != nil {
 		keys.reportHint("skip-access-log-urls", "%v, so its requests and those of the following entries are logged", err)
@@ -85,15 +84,14 @@ func checkLogDestination(keys *reader) {
 
 // parseLogFormat parses an nginx log format into log, and returns the variables that the proxy does not know.
 func parseLogFormat(format string, log *model.AccessLog) (unknown []string) {
-	// Resolve escape sequences. The gap between two quoted strings is not in logEscapes, so it is removed.
+	// Resolve escape sequences, and remove the gaps between quoted strings (logEscapes returns "" for those).
 	format = logEscapePattern.ReplaceAllStringFunc(format, func(escape string) string { return logEscapes[escape] })
 
-	// Split the format into literals and variables. offset is where the next literal starts.
 	var offset int
 	for _, match := range logVariablePattern.FindAllStringIndex(format, -1) {
 		start, end := match[0], match[1]
 		name := strings.ToLower(strings.Trim(format[start:end], "${}"))
-		// The parser is called only to learn whether this is a known request variable.
+		// parseTemplate fails if name is not a known request variable.
 		_, err := new(reader).parseTemplate("${" + name + "}")
 		switch {
 		case strings.HasPrefix(name, "upstream_http_"):

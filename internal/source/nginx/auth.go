@@ -27,11 +27,12 @@ func (r *reader) readExternalAuth() *model.ExternalAuth {
 		AlwaysSetCookie: r.getBool("auth-always-set-cookie"),
 	}
 
-	// Trim only spaces. A lone newline counts as a value, because ingress-nginx then serves no requests.
+	// Trim only spaces. An auth-url that is just a newline must fail closed, because ingress-nginx serves no requests with
+	// that value.
 	if strings.Trim(r.getRaw("auth-url"), " ") == "" {
 		r.markHandled("auth-cache-key", "auth-cache-duration")
-		// ingress-nginx ignores this annotation without auth-url, so a taken-over class accepts it. In minato's own classes
-		// it stays unhandled, because it suggests that authentication is missing.
+		// Without auth-url, ingress-nginx ignores auth-proxy-set-headers, so a class taken over from ingress-nginx does too.
+		// Other classes leave the annotation unhandled, because it suggests that auth-url was forgotten.
 		if r.takenOverClass != nil {
 			r.markHandled("auth-proxy-set-headers")
 		}
@@ -60,7 +61,6 @@ func (r *reader) readExternalAuth() *model.ExternalAuth {
 	return auth
 }
 
-// setAuthServer validates the parts of auth-url and stores them in auth.
 func (r *reader) setAuthServer(auth *model.ExternalAuth, scheme, host, path string) {
 	auth.HTTPS = scheme == "https"
 	auth.Host = host

@@ -20,7 +20,7 @@ func (r *reader) readAuthCache() *model.AuthCache {
 	for _, entry := range splitList(durations) {
 		ttls, ok := parseCacheDuration(entry)
 		if !ok {
-			if r.takenOverClass != nil { // a taken-over class fails closed, because ingress-nginx also rejects the requests
+			if r.takenOverClass != nil { // ingress-nginx rejects all requests if a duration is invalid, so do the same
 				r.failClosed("auth-cache-duration", "%.50q is not a list of statuses with a time", entry)
 			} else {
 				r.reportProblem("auth-cache-duration", `no answer is kept; write statuses and a time, like "200 202 10m, 401 30s"`)
@@ -56,13 +56,13 @@ func parseCacheDuration(entry string) (ttls []model.StatusTTL, ok bool) {
 	return ttls, ok
 }
 
-// readAuthHeadersConfigMap returns the name of the ConfigMap with extra headers for the auth server. The ConfigMap's content
-// is sent to that server. So the ConfigMap must be in the namespace of the Ingress, unless the administrator allows
-// references across namespaces.
+// readAuthHeadersConfigMap returns the name of the ConfigMap with extra headers for the auth server. The ConfigMap must
+// be in the Ingress's namespace, unless the administrator allows references across namespaces. Otherwise an Ingress
+// could send another namespace's ConfigMap to its own auth server.
 func (r *reader) readAuthHeadersConfigMap() model.ObjectName {
 	const annotation = "auth-proxy-set-headers"
 	ref := r.getString(annotation)
-	if ref == "" || r.namespace == "" { // the namespace is empty for the global-auth-* keys, which lack this setting
+	if ref == "" || r.namespace == "" { // global-auth-* keys have no namespace, and do not support this setting
 		return model.ObjectName{}
 	}
 	if !strings.Contains(ref, "/") {

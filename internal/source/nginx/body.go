@@ -4,7 +4,7 @@ package nginx
 func (r *reader) readBodyOptions() {
 	bufferingOptions := []string{"off", "on"} // the first one is the default
 	var defaultMaxBody int64
-	if r.takenOverClass != nil { // a taken-over class has the defaults of ingress-nginx
+	if r.takenOverClass != nil { // use the defaults of ingress-nginx
 		bufferingOptions = []string{"on", "off"}
 		defaultMaxBody = 1 << 20
 	}

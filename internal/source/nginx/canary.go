@@ -65,7 +65,8 @@ func (r *reader) readCanary() {
 	if !r.getBool("canary") {
 		if canary.IgnoreAffinity {
 			r.reportHint(canaryBehaviorAnnotation, "it has no effect on a main Ingress; put it on the canary Ingress")
-			// Tag the new finding. ingress.Compiled.Report drops it if a canary of this Ingress has the same setting.
+			// Tag the hint just added. Package route/ingress removes the hint if a canary of this Ingress has the annotation
+			// too.
 			r.Findings[len(r.Findings)-1].Cause.Kind = model.KindCanaryBehavior
 		}
 		return

@@ -25,7 +25,7 @@ const (
 	contextServerIf        // an "if" block directly in a server block
 	contextIngressPath     // the location that ingress-nginx generates for an Ingress path
 	contextSnippetLocation // a location that a snippet declares
-	contextLocationIf      // an "if" block in contextIngressPath or contextSnippetLocation
+	contextLocationIf      // an "if" block inside one of the two kinds of location above
 	contextAuth            // the location that sends the subrequest to the auth server
 	contextAuthIf          // an "if" block in contextAuth
 )
@@ -35,7 +35,7 @@ func (ctx blockContext) isAuth() bool {
 	return ctx >= contextAuth
 }
 
-// compiledSnippet is a snippet together with those of its settings that are stored outside model.Snippet.
+// compiledSnippet is a model.Snippet plus the directives that model.Snippet has no field for, such as timeouts.
 type compiledSnippet struct {
 	*model.Snippet                           // nil if the snippet is empty
 	proxyHeaders, grpcHeaders                []model.Header
@@ -62,13 +62,13 @@ type compiler struct {
 	proxyPasses            []*model.ProxyPass
 }
 
-// maxSnippetDirectives limits the steps, locations, headers and address rules in a snippet, which bounds the work per request.
+// maxSnippetDirectives limits the directives in a snippet, to bound the work per request.
 const maxSnippetDirectives = 2000
 
 var errUnsupported = errors.New("it is not supported")
 
-// compileSnippet compiles the snippet in an annotation or ConfigMap key. If the snippet must fail closed, the result
-// has a FailClosedReason, which does not yet name the annotation.
+// compileSnippet compiles the snippet in an annotation or ConfigMap key. If the snippet cannot be applied safely, the
+// result has a FailClosedReason. The caller adds the annotation's name to that reason.
 func (r *reader) compileSnippet(name string, ctx blockContext) compiledSnippet {
 	text := r.getString(name)
 	if text == "" {
@@ -93,7 +93,6 @@ func (r *reader) compileSnippet(name string, ctx blockContext) compiledSnippet {
 	return c.compiledSnippet
 }
 
-// reportSkippedDirectives adds findings for the directives that were left out of the snippet.
 func (c *compiler) reportSkippedDirectives() {
 	formatNames := func(names []string) string {
 		slices.Sort(names)
@@ -104,7 +103,8 @@ func (c *compiler) reportSkippedDirectives() {
 		c.reader.reportProblem(c.snippetName, "these directives have no effect: %s", formatNames(c.unsupportedDirectives))
 	}
 
-	// proxy_pass inherits proxy_set_header, so in a snippet with proxy_pass that directive is needed after all.
+	// If the snippet has a proxy_pass, proxy_set_header applies to its requests. So do not report proxy_set_header as
+	// unneeded.
 	if len(c.proxyPasses) > 0 {
 		c.unneededDirectives = slices.DeleteFunc(c.unneededDirectives, func(name string) bool {
 			return strings.HasPrefix(name, "proxy_set_header")
@@ -126,7 +126,7 @@ func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockConte
 	}
 
 	for _, d := range directives {
-		if c.numDirectives > maxSnippetDirectives { // compileSnippet rejects the whole snippet
+		if c.numDirectives > maxSnippetDirectives { // stop early; compileSnippet will reject the whole snippet
 			break
 		}
 
@@ -141,7 +141,8 @@ func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockConte
 				fmt.Sprintf("minato cannot read its directive %.50s: %.200s", d.Name, err))
 		}
 
-		// Count the directive towards maxSnippetDirectives. Simple directives are free if they were skipped, and so is expires.
+		// Count the directive towards maxSnippetDirectives. A block always counts. Any other directive counts unless it was
+		// skipped or is "expires".
 		skipped := len(c.unneededDirectives)+len(c.unsupportedDirectives) != numSkipped
 		if d.HasBlock || (d.Name != "expires" && !skipped) {
 			c.numDirectives++
@@ -150,13 +151,13 @@ func (c *compiler) compileBlock(directives []nginxconf.Directive, ctx blockConte
 	return block
 }
 
-// compileNestedBlock compiles the body of a location or "if" block, whose first line is header. If the body cannot be
-// compiled, only the requests that enter this block fail closed.
+// compileNestedBlock compiles the body of a location or "if" block. header is the block's first line, such as "location
+// /api". If the body cannot be compiled, only the requests that enter this block fail closed.
 func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx blockContext,
 	header string) *model.Snippet {
 	numProxyPasses := len(c.proxyPasses)
 	block := c.compileBlock(directives, ctx)
-	// A header that begins with "location ~" declares a location with a regular expression.
+	// As in nginx, a regex location ("location ~") does not allow a proxy_pass URL with a path.
 	if block.ProxyPass != nil && block.ProxyPass.Path != "" && strings.HasPrefix(header, "location ~") {
 		block.FailClosedReason = "its proxy_pass cannot have a path beside a regular expression"
 	}
@@ -180,19 +181,20 @@ func (c *compiler) compileNestedBlock(directives []nginxconf.Directive, ctx bloc
 func (c *compiler) compileDirective(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
 	var err error
 	switch {
-	case d.Name == "location" && d.HasBlock && (ctx == contextServer || ctx == contextIngressPath || ctx == contextSnippetLocation):
+	case d.Name == "location" && d.HasBlock &&
+		(ctx == contextServer || ctx == contextIngressPath || ctx == contextSnippetLocation):
 		err = c.compileLocation(block, d)
 	case d.Name == "if" && d.HasBlock && ctx != contextHTTP:
 		err = c.compileIf(block, d, ctx)
 	case (d.Name == "map" || d.Name == "geo") && ctx == contextHTTP:
-		// Skipping an invalid map is safe, because the directives that use its variable fail closed.
+		// It is safe to skip an invalid map. Its variable stays undefined, so directives that use the variable fail closed.
 		if err := c.compileVariableMap(d); err != nil {
 			c.unsupportedDirectives = append(c.unsupportedDirectives, d.Name)
 		}
 		return nil
 	case setsAuthVariable(d) && (ctx == contextIngressPath || ctx == contextAuth):
 		return nil // handled by collectSnippetVariables
-	// Not needed, because minato forwards all cookies from the auth server.
+	// Skip oauth2-proxy's Lua script for cookies, because minato already forwards all cookies from the auth server.
 	case ctx == contextIngressPath && isOAuth2ProxyCookieScript(d):
 		return nil
 	// Upstream blocks are not supported. Remember the name, so that checkProxyPass can reject references to it.
@@ -245,7 +247,6 @@ func (c *compiler) compileRegex(expr string, ignoreCase bool) (*pcre.Regexp, err
 // locationArgsPattern matches the modifier and the path of a location. nginx needs no space between them.
 var locationArgsPattern = regexp.MustCompile(`(?s)^(=|\^~|~\*|~|) ?(.+)$`)
 
-// compileLocation compiles a location directive and adds it to block.
 func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) error {
 	args := strings.Join(d.Args, " ")
 	match := locationArgsPattern.FindStringSubmatch(args)
@@ -255,13 +256,13 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 	}
 
 	modifier, path := match[1], match[2]
-	if modifier == "" && strings.HasPrefix(path, "@") { // only unsupported directives can jump to a named location
+	if modifier == "" && strings.HasPrefix(path, "@") { // minato supports no directive that jumps to "location @name"
 		c.unsupportedDirectives = append(c.unsupportedDirectives, "location "+path)
 		return nil
 	}
 
-	// In minato's own classes, skip a location that does not restrict access, so that its requests go to the backends.
-	// nginx would look for static files there. compileDirective turns this error into a skipped directive.
+	// Unless the class was taken over from ingress-nginx, skip a location that does not restrict access. Its requests then
+	// go to the backends, where nginx would look for static files. compileDirective treats the error as "skip".
 	isOwnClass := c.reader.takenOverClass == nil && c.reader.configMapTitle == ""
 	if isOwnClass && neverRestrictAccess([]nginxconf.Directive{d}) {
 		return errUnsupported
@@ -293,13 +294,12 @@ func (c *compiler) compileLocation(block *model.Snippet, d nginxconf.Directive) 
 	return nil
 }
 
-// compileIf compiles an "if" directive and adds it to the steps of block.
 func (c *compiler) compileIf(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
 	words, err := splitCondition(d.Args)
 	if err != nil {
 		return err
 	}
-	// The first word is a single variable, so its template has exactly one part.
+	// words[0] is a single variable, so subject has exactly one part.
 	subject, err := c.compileTemplate(words[0], ctx)
 	if err != nil {
 		return err
@@ -350,7 +350,7 @@ func splitCondition(args []string) ([]string, error) {
 		return nil, errors.New("its condition needs parentheses")
 	}
 
-	// Strip both parentheses. Each one is either attached to a word, or is a word of its own that is then dropped.
+	// A parenthesis may be attached to a word, as in "($a)", or stand alone, as in "( $a )". Remove it in both cases.
 	words[last] = strings.TrimSuffix(words[last], ")")
 	if words[last] == "" {
 		words = words[:last]
@@ -380,8 +380,8 @@ func formatCondition(words []string) string {
 	return fmt.Sprintf("if (%.200s)", text)
 }
 
-// compileTemplate parses a string with variables in a rewrite step or condition. In an auth snippet, it rejects the
-// variables for the path and the query. nginx would fill those from the auth subrequest, not from the client's request.
+// compileTemplate parses a string with variables in a "set" or "if" directive. An auth-snippet may not use variables
+// such as $uri and $args, because nginx would fill them from the auth subrequest, not from the client's request.
 func (c *compiler) compileTemplate(text string, ctx blockContext) (model.Template, error) {
 	template, err := c.reader.parseTemplate(text)
 	for _, part := range template {

@@ -20,7 +20,6 @@ const (
 	defaultBrotliLevel = 4
 )
 
-// readCompression reads the ConfigMap keys for gzip and brotli.
 func (g *GlobalConfig) readCompression(keys *reader) {
 	compression := &model.Compression{}
 	compression.Gzip = keys.readEncoding(encodingKeys{
@@ -60,7 +59,7 @@ func (g *GlobalConfig) readCompression(keys *reader) {
 // encodingKeys describes the ConfigMap keys of one content encoding, and their defaults.
 type encodingKeys struct {
 	enableKey        string
-	keyPrefix        string // shared by the keys for the level, the minimum length and the types
+	keyPrefix        string // "gzip" for the keys gzip-level, gzip-min-length and gzip-types
 	defaultLevel     int
 	maxLevel         int
 	defaultMinLength int

@@ -18,21 +18,21 @@ import (
 // class.
 type GlobalConfig struct {
 	model.ProxyConfig
-	Allow, Deny  []netip.Prefix // for Ingresses without a list of their own
+	Allow, Deny  []netip.Prefix // default source ranges, for Ingresses that do not set their own
 	ExternalAuth *model.ExternalAuth
-	// FailClosed lists the access restrictions that cannot be enforced, each as "KEY (REASON)". The fields say which
-	// Ingresses fail closed as a result.
+	// FailClosed lists the access restrictions that cannot be enforced, each as "KEY (REASON)". The restrictions are
+	// grouped by the Ingresses that must reject all requests as a result.
 	FailClosed struct {
 		All                                []string
-		Allow, Deny, External, ModSecurity []string // Ingresses that do not override this setting
-		Lists                              []string // Ingresses with an allowlist or a denylist
+		Allow, Deny, External, ModSecurity []string // affect the Ingresses that inherit the setting of that name
+		Lists                              []string // affect the Ingresses with an allowlist or a denylist
 	}
 
 	// MaybeOtherController is true if the class may have belonged to a controller other than ingress-nginx.
 	MaybeOtherController bool
 
 	snippets           classSnippets
-	data               map[string]string // the data of the ConfigMap
+	data               map[string]string
 	lookupConfigMap    ConfigMapLookup   // set only during parsing
 	annotationDefaults map[string]string // values for the annotations that an Ingress does not set
 
@@ -75,7 +75,7 @@ func (g *GlobalConfig) ForClass(
 		LookupConfigMap: lookup,
 	})
 
-	// Without data there was nothing to parse again, so carry over the existing reasons for failing closed.
+	// If g has no ConfigMap data, parsing again cannot rediscover why g fails closed. So copy those reasons.
 	if g.data == nil {
 		out.FailClosed.All = append(out.FailClosed.All, g.FailClosed.All...)
 	}
@@ -83,7 +83,7 @@ func (g *GlobalConfig) ForClass(
 	return out
 }
 
-// configMapTitle names the source of the keys in messages.
+// configMapTitle returns how messages refer to the origin of the keys, such as "ConfigMap NAMESPACE/NAME".
 func (g *GlobalConfig) configMapTitle() string {
 	if g.ConfigMap == (model.ObjectName{}) {
 		return "--take-over-default"
@@ -126,7 +126,7 @@ func ParseInstallation(in Installation) *GlobalConfig {
 	g.lookupConfigMap = nil
 	g.Findings.Add(keys.Findings...)
 
-	// This must come after readProxyKeys, because the keys that no getter has read by now are recorded as ignored.
+	// Run this after readProxyKeys, because any key that is still unread at this point is recorded as ignored.
 	for _, key := range slices.Sorted(maps.Keys(in.Data)) {
 		g.readRemainingKey(keys, key)
 	}
@@ -134,8 +134,9 @@ func ParseInstallation(in Installation) *GlobalConfig {
 	return g
 }
 
-// readRemainingKey reads a ConfigMap key that exempts paths or restricts access. Any other key is recorded as ignored,
-// unless a getter of keys has already read it.
+// readRemainingKey reads one of the keys that readProxyKeys leaves out: access control, and the paths that are exempt
+// from authentication or the HTTPS redirect. If key is none of these and has not been read yet, it is recorded as
+// ignored.
 func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
 	switch key {
 	case "no-auth-locations":
@@ -161,8 +162,7 @@ func (g *GlobalConfig) readRemainingKey(keys *reader, key string) {
 	}
 }
 
-// readProxyKeys reads the ConfigMap keys that configure the proxy itself, as opposed to annotation defaults and the keys of
-// readRemainingKey.
+// readProxyKeys reads the ConfigMap keys that configure the proxy itself, such as compression, TLS and logging.
 func (g *GlobalConfig) readProxyKeys(keys *reader) {
 	g.readCompression(keys)
 	g.readRedirectStatus(keys)
@@ -204,13 +204,13 @@ func (g *GlobalConfig) loadConfigMap(referrer string, name model.ObjectName) (da
 	if problem != "" {
 		finding := model.ConfigMapUnusable.Findingf("%s has no effect, because ConfigMap %s cannot be used: %s", referrer,
 			name, problem)
-		g.Findings.Add(finding.SharedIf(!refused)) // ingress-nginx also carries on without a missing ConfigMap
+		g.Findings.Add(finding.SharedIf(!refused)) // ingress-nginx ignores a missing ConfigMap too
 	}
 	return data, refused
 }
 
-// unsupportedKeys lists the keys that affect requests in ingress-nginx unless they are false. The list is consulted
-// only for keys that were not handled.
+// unsupportedKeys lists ConfigMap keys that change how ingress-nginx handles requests. If minato ignores one of them,
+// the administrator gets a finding, unless the value is false.
 const unsupportedKeys = "bind-address default-type disable-ipv6 enable-opentelemetry limit-conn-zone-variable " +
 	"main-snippet stream-snippet retry-non-idempotent use-geoip2"
 
@@ -235,7 +235,6 @@ func splitPaths(list string) []string {
 	return splitAndTrim(list, func(c rune) bool { return c == ' ' })
 }
 
-// splitAndTrim splits a list at commas, trims each entry, and drops the empty ones.
 func splitAndTrim(list string, trim func(rune) bool) []string {
 	var entries []string
 	for entry := range strings.SplitSeq(list, ",") {
@@ -247,7 +246,6 @@ func splitAndTrim(list string, trim func(rune) bool) []string {
 	return entries
 }
 
-// accessControlKeys lists the ConfigMap keys that readAccessControlKey handles.
 const accessControlKeys = "whitelist-source-range denylist-source-range block-cidrs block-user-agents block-referers " +
 	"global-auth-url enable-modsecurity http-snippet server-snippet location-snippet"
 
@@ -259,7 +257,7 @@ func (g *GlobalConfig) readAccessControlKey(key, value string) bool {
 	}
 
 	ranges := strings.Join(splitList(value), ",")
-	// failClosed points to the list that gets the error. That list decides which Ingresses fail closed.
+	// An invalid value makes all Ingresses fail closed, unless a case below picks a narrower group.
 	failClosed := &g.FailClosed.All
 	var err error
 	switch key {
@@ -303,7 +301,7 @@ func (g *GlobalConfig) addBlockedHeaders(variable, list string) error {
 		}
 		key = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\'`, `'`).Replace(key)
 
-		// In a plain value, a leading backslash only escapes a special first character such as "~".
+		// A plain value may start with a backslash, as in "\~a", so that it is not taken for a regex. Drop that backslash.
 		expr := "(?i)^" + regexp.QuoteMeta(strings.TrimPrefix(key, `\`)) + "$"
 		if regex, ok := strings.CutPrefix(key, "~*"); ok {
 			expr = "(?i)" + regex
@@ -367,7 +365,7 @@ func (g *GlobalConfig) EffectiveAccess(
 		merged.Deny = slices.Concat(merged.Deny, g.BlockedCIDRs)
 	}
 	hasRanges := len(merged.Allow)+len(merged.Deny) > 0
-	// No list can be enforced while the settings that determine the client's address are invalid.
+	// Source ranges need the client's IP. If the list of trusted proxies is invalid, that IP is unknown, so fail closed.
 	if hasRanges {
 		failClosed = append(failClosed, g.FailClosed.Lists...)
 	}

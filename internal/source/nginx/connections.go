@@ -10,7 +10,6 @@ import (
 // maxRequestHeaderBytes is the proxy's limit for the request line and all headers together.
 const maxRequestHeaderBytes = 36 << 10
 
-// readConnections reads the ConfigMap keys for client connections.
 func (g *GlobalConfig) readConnections(keys *reader) {
 	timeouts := &g.ClientTimeouts
 	timeouts.Idle = keys.getClientTimeout("keep-alive")
@@ -48,6 +47,6 @@ func (r *reader) getClientTimeout(name string) time.Duration {
 func headerBuffersFit(value string) bool {
 	countText, sizeText, _ := strings.Cut(value, " ")
 	count, err := strconv.ParseInt(countText, 10, 64)
-	size, _ := parseSize(sizeText) // 0 if it is invalid
+	size, _ := parseSize(sizeText)
 	return err == nil && size > 0 && count <= maxRequestHeaderBytes/size
 }

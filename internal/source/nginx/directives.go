@@ -92,7 +92,7 @@ func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, c
 	switch {
 	case name == "proxy_set_header", name == "grpc_set_header":
 		return c.compileBackendHeader(block, d, ctx)
-	// These blocks support no other settings.
+	// An auth-snippet, and an "if" in a server block, support none of the directives below.
 	case ctx.isAuth(), ctx == contextServerIf:
 		return errUnsupported
 	case name == "add_header", name == "more_set_headers", name == "more_clear_headers":
@@ -133,7 +133,7 @@ func (c *compiler) compileSetting(block *model.Snippet, d nginxconf.Directive, c
 func (c *compiler) compileAddressRule(block *model.Snippet, directive, arg string) error {
 	rule := model.AddressRule{Allow: directive == "allow"}
 	if arg != "all" {
-		// FailClosed.Lists is set if the list of trusted proxies is invalid.
+		// Fail if the list of trusted proxies is invalid, because the client's IP is then unknown.
 		if class := c.reader.takenOverClass; class != nil && len(class.FailClosed.Lists) > 0 {
 			return errors.New("the addresses of clients are not known, because of the key " + class.FailClosed.Lists[0])
 		}
@@ -163,7 +163,8 @@ func (c *compiler) compileErrorPage(args []string) error {
 
 	redirect := &model.StaticResponse{Status: http.StatusFound, Location: location}
 	statuses := args[:last]
-	// An argument "=CODE" before the URL chooses the status of the redirect. Other codes leave it at 302.
+	// An argument such as "=301" before the URL sets the status of the redirect. With a code that is not listed here, the
+	// status stays 302.
 	if code, ok := strings.CutPrefix(args[last-1], "="); ok {
 		statuses = args[:last-1]
 		if containsWord("301 303 307 308", code) {
@@ -184,7 +185,7 @@ func (c *compiler) compileErrorPage(args []string) error {
 	return nil
 }
 
-// compileAnnotationEquivalent compiles a directive for which there is an equivalent annotation.
+// compileAnnotationEquivalent compiles a directive that does the same as an annotation, such as proxy_read_timeout.
 func (c *compiler) compileAnnotationEquivalent(name, value string) error {
 	var err error
 	switch name {
@@ -223,7 +224,6 @@ func (c *compiler) compileAnnotationEquivalent(name, value string) error {
 // compileBackendHeader compiles proxy_set_header or grpc_set_header. The backend may trust the header, so a header that
 // cannot be set makes its block fail closed.
 func (c *compiler) compileBackendHeader(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
-	// The arguments must be a header name and a value without control characters.
 	if len(d.Args) != 2 || !headerNamePattern.MatchString(d.Args[0]) || toSingleLine(d.Args[1]) != d.Args[1] {
 		return errInvalidArguments
 	}
@@ -234,15 +234,16 @@ func (c *compiler) compileBackendHeader(block *model.Snippet, d nginxconf.Direct
 		return nil // the proxy sets these headers as needed
 	case connectionHeaders.MatchString(name), ctx == contextAuth && name == "Host":
 		return errors.New("the proxy decides about the header " + name)
-	// In a location that a snippet declares, the header is only for proxy_pass targets.
+	// In a location that a snippet declares, the header is sent only with the requests of proxy_pass.
 	case ctx == contextSnippetLocation:
 		c.addProxyPassHeader(block, d, name)
 		return nil
 	case ctx == contextLocationIf, ctx == contextServerIf, ctx == contextAuthIf:
 		return errUnsupported
-	// As in nginx, the paths of Ingresses do not inherit the header from an outer block; only proxy_pass does. The
-	// exception is a header such as Host in a server-snippet of minato's own classes, which is handled below.
-	case ctx == contextHTTP, ctx == contextServer && (c.reader.takenOverClass != nil || !proxyOwnedHeaders.MatchString(name)):
+	// As in nginx, a header set in the http or server block reaches only proxy_pass targets, not Ingress paths. As an
+	// exception, minato's own classes apply headers such as Host from a server-snippet to Ingress paths too.
+	case ctx == contextHTTP,
+		ctx == contextServer && (c.reader.takenOverClass != nil || !proxyOwnedHeaders.MatchString(name)):
 		c.addProxyPassHeader(block, d, name)
 		c.unneededDirectives = append(c.unneededDirectives, d.Name+" (the paths of Ingresses do not inherit it)")
 		return nil
@@ -269,7 +270,6 @@ func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error)
 
 	var headers []model.Header
 	var lastErr error
-	// addHeader validates one header, and either appends it to headers or sets lastErr.
 	addHeader := func(header model.Header, value string) {
 		template, err := c.reader.parseTemplate(toSingleLine(value))
 		if err != nil {
@@ -283,7 +283,8 @@ func (c *compiler) compileHeaders(d nginxconf.Directive) ([]model.Header, error)
 		prefix, isWildcard := strings.CutSuffix(header.Name, "*")
 		invalidName := !headerNamePattern.MatchString(prefix) || (isWildcard && (value != "" || header.Add))
 		reserved := connectionHeaders.MatchString(header.Name) || header.Name == "Connection" || header.Name == "Upgrade"
-		// Only the proxy may set a reserved header. That is an error in a request, and is silently skipped in a response.
+		// Only the proxy may set a reserved header. For a request header, trying to is an error. A reserved response header
+		// is silently skipped.
 		switch {
 		case invalidName, isRequest && (reserved || header.Name == "Host"):
 			lastErr = errInvalidArguments
@@ -348,7 +349,7 @@ func parseHeaderOptions(args []string) (lines []string, match *model.ResponseMat
 		default:
 			return nil, nil, errInvalidArguments
 		}
-		match = &options // match stays nil until an option is seen
+		match = &options
 	}
 
 	if len(lines) == 0 {
@@ -398,8 +399,8 @@ var timeUnits = map[string]time.Duration{
 
 var timePartPattern = regexp.MustCompile(`^(\d{1,10})(ms|[yMwdhms]|$) *`)
 
-// parseNginxDuration parses a duration in nginx syntax, such as "1h 30m". A result above maxDuration is cut down to that
-// limit, and clamped is then true. ok is false if the text is empty or malformed.
+// parseNginxDuration parses a duration in nginx syntax, such as "1h 30m". A longer duration than maxDuration becomes
+// maxDuration, and sets clamped. ok is false if the text is empty or malformed.
 func parseNginxDuration(text string) (total time.Duration, clamped, ok bool) {
 	for text != "" {
 		match := timePartPattern.FindStringSubmatch(text)
@@ -423,7 +424,7 @@ func parseNginxDuration(text string) (total time.Duration, clamped, ok bool) {
 	return total, clamped, ok
 }
 
-// parseDirectiveDuration parses the duration argument of a directive. Unlike parseNginxDuration, it rejects values above maxDuration.
+// parseDirectiveDuration parses the duration argument of a directive. It rejects values above maxDuration.
 func parseDirectiveDuration(text string) (time.Duration, error) {
 	duration, clamped, ok := parseNginxDuration(text)
 	if !ok || clamped {

@@ -103,7 +103,6 @@ func (g *GlobalConfig) readFlags(args []string) {
 	metricsPerHost := true
 	validateAnnotations := true
 
-	// These tables map the name of a flag to the field that receives its value, one table for each type.
 	objectNames := map[string]*model.ObjectName{
 		"default-ssl-certificate": &flags.DefaultCertificate,
 		"default-backend-service": &flags.DefaultBackend,
@@ -156,7 +155,8 @@ func (g *GlobalConfig) readFlags(args []string) {
 			g.Findings.Add(model.SettingIgnored.Findingf("flag --%s of ingress-nginx has no effect", name))
 		}
 
-		// An invalid value is only reported, except for disable-catch-all, which limits the Ingresses that are served.
+		// An invalid flag value normally just gets a finding. But disable-catch-all limits which Ingresses are served, so an
+		// invalid value makes the class fail closed.
 		if err != nil && name == "disable-catch-all" {
 			g.FailClosed.All = append(g.FailClosed.All, "--"+name+" (write true or false)")
 		} else if err != nil {

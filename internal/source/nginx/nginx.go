@@ -45,7 +45,7 @@ type Settings struct {
 	// Passthrough is true if the backend terminates TLS. In ingress-nginx, this needs --enable-ssl-passthrough.
 	Passthrough     bool
 	FailClosed      []string        // access restrictions that cannot be enforced, each as "ANNOTATION (REASON)"
-	FailClosedHosts bool            // at least one entry of FailClosed covers all paths of the hosts
+	FailClosedHosts bool            // the failure affects all paths of the Ingress's hosts, not only its own
 	ServerSnippet   *model.Snippet  // nil if there is no usable server-snippet
 	Findings        model.Findings  // worded for the owner of the Ingress
 	Handled         map[string]bool // keys of the annotations that this package has read
@@ -75,8 +75,8 @@ func ParseAnnotations(class *GlobalConfig, namespace string, annotations map[str
 	r.Policy.SkipAccessLog = !r.getBoolOr("enable-access-log", true)
 	r.readSnippets()
 
-	// Check all annotations again, including those that a canary does not use. ingress-nginx may drop a canary because of
-	// an invalid value in one of them.
+	// The checks below look at all annotations, even those that a canary does not use, because ingress-nginx may reject a
+	// canary for an invalid value in any of them.
 	r.annotations = annotations
 	r.checkForbiddenAnnotations()
 	r.reportRejectedValues()
@@ -99,16 +99,17 @@ func IsUnsupported(annotation string) bool {
 // AnnotationPrefix. Every getter marks its annotation as handled.
 type reader struct {
 	Settings
-	takenOverClass *GlobalConfig // nil unless the class was taken over from ingress-nginx
+	takenOverClass *GlobalConfig // settings of the ingress-nginx that minato replaces; nil for minato's own classes
 	configMapTitle string        // names the ConfigMap in messages; empty when reading annotations
-	// do not report a fallback for a list without supported entries; the caller rejects such a list
+	// rejectsUnsupportedLists is true if the caller rejects a list, such as ssl-ciphers, that has no supported entry. The
+	// reader then does not report that minato falls back to its defaults.
 	rejectsUnsupportedLists bool
 	namespace               string
 	annotations             map[string]string
 	namesWithFindings       []string            // annotations that already have a finding
 	displayValues           map[string]string   // cached results of displayValue
-	snippetVariables        map[string]string   // variables that snippets define, mapped to their names in a model.Template
-	authSteps               []model.SnippetStep // set by readAuthSnippet
+	snippetVariables        map[string]string   // maps each variable that snippets define to its model.Template name
+	authSteps               []model.SnippetStep // steps of the auth-snippet, such as "if" and "return"
 }
 
 // getString is like getRaw, but trims surrounding whitespace.
@@ -118,7 +119,7 @@ func (r *reader) getString(name string) string {
 
 // getRaw returns the value of an annotation. If that is missing or empty, it returns the class's default, or "".
 func (r *reader) getRaw(name string) string {
-	if len(r.annotations) == 0 { // avoid allocating a key for each of about a hundred names
+	if len(r.annotations) == 0 { // fast path: avoid building the prefixed key for each of about 100 annotations
 		return r.classDefault(name)
 	}
 
@@ -146,7 +147,6 @@ func (r *reader) markHandled(names ...string) {
 
 // reportProblem adds a finding about the value of an annotation or ConfigMap key.
 func (r *reader) reportProblem(name, format string, args ...any) {
-	// Name the source of the value: the annotation, the ConfigMap being read, or the class's default.
 	subject := "annotation " + AnnotationPrefix + name
 	if r.configMapTitle != "" {
 		subject = "key " + name + " of " + r.configMapTitle
@@ -167,8 +167,8 @@ func (r *reader) reportProblem(name, format string, args ...any) {
 // urlAnnotationPattern matches the names of annotations whose value is a single URL.
 var urlAnnotationPattern = regexp.MustCompile(`-(url|signin|redirect|redirect-from|redirect-to|target|root|page)$`)
 
-// hostAnnotationPattern matches the names of annotations whose value contains hostnames. Users sometimes put credentials
-// before a hostname, without a scheme.
+// hostAnnotationPattern matches the names of annotations whose value contains hostnames. Their values need redacting,
+// because users sometimes write "user:password@host".
 var hostAnnotationPattern = regexp.MustCompile(`(host|-alias|-domain|-origin|-ssl-name)$`)
 
 // displayValue returns the value of an annotation for use in a finding, with credentials redacted. The result is
@@ -181,7 +181,7 @@ func (r *reader) displayValue(name string) string {
 
 	value := r.getRaw(name)
 	switch {
-	// Whether this value is a secret depends on the name of the header.
+	// The value may be a secret, depending on the header that canary-by-header names.
 	case name == "canary-by-header-value", name == "canary-by-header-pattern":
 		value = redact.Value(r.getString("canary-by-header"), value)
 	case urlAnnotationPattern.MatchString(name), hostAnnotationPattern.MatchString(name):
@@ -200,7 +200,8 @@ func (r *reader) displayValue(name string) string {
 	return value
 }
 
-// reportHint is like reportProblem, but marks the finding as shared: ingress-nginx treats the value the same way.
+// reportHint is like reportProblem, for a value that is just as wrong in ingress-nginx. Such a finding does not count
+// as a difference that migrating to minato would introduce.
 func (r *reader) reportHint(name, format string, args ...any) {
 	r.reportProblem(name, format, args...)
 	r.Findings[len(r.Findings)-1].Shared = true
@@ -212,7 +213,6 @@ func (r *reader) failClosed(name, format string, args ...any) {
 	r.FailClosed = append(r.FailClosed, AnnotationPrefix+name+" ("+reason+")")
 }
 
-// getBool returns a boolean annotation that defaults to false.
 func (r *reader) getBool(name string) bool {
 	return r.getBoolOr(name, false)
 }
@@ -245,7 +245,7 @@ func (r *reader) getInt(name string, maxValue, fallback int) int {
 
 	const advice = "write a whole number from 0 to %d"
 	n, err := strconv.Atoi(value)
-	// ingress-nginx also replaces a value that is not a number, so that case is only a hint.
+	// ingress-nginx also uses the default for a non-numeric value. So that case gets a hint instead of a problem.
 	switch {
 	case err != nil:
 		r.reportHint(name, advice, maxValue)

@@ -13,8 +13,8 @@ import (
 	"minato/internal/text/typo"
 )
 
-// The keys that are allowed in parameters. They have the same meaning as in the ConfigMap of ingress-nginx, except for
-// use-http3 and model.InternalParameter, which only minato has.
+// These ConfigMap keys are allowed in the parameters of a class or Gateway. They mean the same as in ingress-nginx,
+// except for use-http3 and model.InternalParameter, which only minato has.
 const (
 	// TrustedProxyKeys lists the keys that decide which proxies may report the client's address.
 	TrustedProxyKeys = "enable-real-ip forwarded-for-header proxy-real-ip-cidr use-forwarded-headers use-proxy-protocol"
@@ -27,8 +27,8 @@ const (
 		"use-gzip gzip-level gzip-min-length gzip-types enable-brotli brotli-level brotli-min-length brotli-types"
 )
 
-// tenantLimits holds the highest values that a tenant may set, unless its GatewayClass sets the key. These keys consume
-// connections and CPU time, which all Gateways share.
+// tenantLimits holds the highest values that a tenant may set in the parameters of its Gateway. Higher values cost
+// connections and CPU time, which all Gateways share. If the GatewayClass sets a key, that value is the limit instead.
 var tenantLimits = map[string]int{
 	"keep-alive":            int(model.DefaultIdleTimeout.Seconds()),
 	"client-header-timeout": int(model.DefaultReadTimeout.Seconds()),
@@ -42,7 +42,7 @@ type ParameterMap struct {
 	Name    model.ObjectName
 	Data    map[string]string
 	Problem string // why the data is unavailable
-	// TenantOwned is true if a tenant controls the ConfigMap. A tenant may only lower the limits of earlier ConfigMaps.
+	// TenantOwned is true if a tenant controls the ConfigMap. A tenant may not exceed the limits of the GatewayClass.
 	TenantOwned bool
 	Ignored     []IgnoredKeys
 }
@@ -81,7 +81,7 @@ func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 	params.HTTP3 = keys.getBool("use-http3")
 	params.Internal = keys.getBool(model.InternalParameter)
 
-	// List the keys that have an effect in params.Keys, and report those that the other keys make ineffective.
+	// Record each key that takes effect in params.Keys. Report the others, such as gzip-types without use-gzip.
 	for _, key := range slices.Sorted(maps.Keys(g.data)) {
 		if reason := g.ineffectiveReason(key, params.HTTP3); reason != "" {
 			g.Findings.Add(model.SettingIgnored.Findingf("key %s of the parameters has no effect, because %s", key, reason))
@@ -101,8 +101,8 @@ func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 		Compression:          g.Compression,
 		TLS:                  g.TLS,
 	}
-	// Copy the trusted proxies only if they are valid. Otherwise this class fails closed, but the other classes at the
-	// same address keep serving and must not get the invalid settings.
+	// Copy the trusted proxies only if they are valid. Invalid ones make this class fail closed, but must not affect the
+	// other classes that are served at the same address.
 	if len(g.ClientIPKeys) > 0 && g.hasValidProxyRanges(keys) {
 		config.TrustedProxies = g.TrustedProxies
 	}
@@ -117,8 +117,9 @@ func ParseParameters(configMaps ...ParameterMap) *model.ProxyConfig {
 	return config
 }
 
-// keyPrerequisites lists the keys, by prefix, that have an effect only if one of some other keys is enabled. The
-// compression levels are not listed, because a class may set them only as limits for its Gateways.
+// keyPrerequisites lists the keys that depend on another key. A key that starts with prefix has an effect only if one
+// of the keys in anyOf is enabled. gzip-level and brotli-level are not listed, because a class may set them just to
+// limit its Gateways.
 var keyPrerequisites = []struct{ prefix, anyOf string }{
 	{"hsts-", "hsts"},
 	{"gzip-min", "use-gzip"},
@@ -241,14 +242,14 @@ func (g *GlobalConfig) addAllowedParameter(configMap ParameterMap, key string) {
 	case len(findings) == 0:
 		g.data[key] = value
 	case key == model.InternalParameter:
-		// Ignoring the key would give the Gateway a load balancer.
+		// Fail closed. If the invalid key were ignored, a Gateway that is meant to be internal would get a load balancer.
 		g.FailClosed.All = append(g.FailClosed.All,
 			fmt.Sprintf(`key %s of ConfigMap %s (write "true" or "false")`, key, configMap.Name))
 	case containsWord(TrustedProxyKeys, key) && value != "":
-		// Ignoring the key would make the proxy mistake another address for the client's.
+		// Fail closed. If the invalid key were ignored, the proxy could take the wrong IP as the client's.
 		g.FailClosed.All = append(g.FailClosed.All, findings.Texts()...)
 	default:
-		g.Findings.Add(findings...) // the value from an earlier ConfigMap stays
+		g.Findings.Add(findings...) // ignore the key, and keep the value from an earlier ConfigMap
 	}
 }
 
@@ -268,7 +269,7 @@ func findIntendedKey(knownKeys, key string) string {
 		if key == strings.ReplaceAll(known, "-", "") {
 			return known
 		}
-		// The two exceptions look like typos, but are real keys of ingress-nginx.
+		// use-http2 and use-geoip are real keys of ingress-nginx, so never treat them as typos.
 		if typo.IsSimilar(key, known) && !containsWord("use-http2 use-geoip", key) {
 			return known
 		}
@@ -276,28 +277,27 @@ func findIntendedKey(knownKeys, key string) string {
 	return ""
 }
 
-// otherAccessControlKeys lists keys that may restrict access, but that ParseConfigMap does not put in
-// AccessControlKeys.
+// otherAccessControlKeys lists more keys that may restrict access. ParseConfigMap does not recognize them as such.
 const otherAccessControlKeys = "main-snippet stream-snippet modsecurity-snippet configuration-snippet " +
 	"annotation-value-word-blocklist auth-url auth-type auth-secret"
 
 // mayRestrictAccess reports whether a rejected key looks like it was meant to restrict access. It does not parse the
 // value, which may come from a tenant and be expensive to compile.
 func mayRestrictAccess(key, value string) bool {
-	// The key that makes a Gateway internal restricts access unless it is false. So does a misspelling without a value.
+	// model.InternalParameter keeps a Gateway off the load balancer, so it restricts access unless it is false. A
+	// misspelled form of that key with an empty value counts too.
 	if key == model.InternalParameter || (value == "" && findIntendedKey(model.InternalParameter, key) != "") {
 		return !isFalse(value)
 	}
-	if containsWord(parameterKeys, key) { // a known key was rejected; that loses only a trusted proxy or a limit
+	if containsWord(parameterKeys, key) { // ignoring a valid key only leaves a proxy untrusted, or a limit unchanged
 		return false
 	}
 
-	// Also try a camelCase key with dashes, such as authUrl as auth-Url.
+	// If key is in camelCase, also try it with dashes: authUrl becomes auth-Url.
 	kebabKey := camelCaseBoundary.ReplaceAllString(key, "$1-$2")
 	return looksLikeAccessControl(key, value) || (kebabKey != key && looksLikeAccessControl(kebabKey, value))
 }
 
-// isFalse reports whether value is a valid spelling of false.
 func isFalse(value string) bool {
 	enabled, err := strconv.ParseBool(value)
 	return err == nil && !enabled
@@ -328,7 +328,8 @@ func looksLikeAccessControl(key, value string) bool {
 		return true
 	}
 
-	// For any other key, ask the ConfigMap parser. Give it only a boolean, because the real value may be costly to parse.
+	// For any other key, check whether ParseConfigMap treats it as access control. Replace a non-boolean value with
+	// "true", because the real value may be expensive to parse.
 	if _, err := strconv.ParseBool(value); err != nil {
 		value = "true"
 	}
@@ -336,8 +337,8 @@ func looksLikeAccessControl(key, value string) bool {
 	return len(parsed.AccessControlKeys) > 0
 }
 
-// validateParameter returns the findings that make the value of a key unusable. The lists of TLS versions, ciphers and
-// trusted proxies are left to findUnenforceableParameters.
+// validateParameter returns the findings that make the value of a key unusable. It does not check ssl-protocols,
+// ssl-ciphers and proxy-real-ip-cidr; findUnenforceableParameters does that.
 func validateParameter(configMap ParameterMap, key string) model.Findings {
 	value := configMap.Data[key]
 	switch {
@@ -392,7 +393,8 @@ func (g *GlobalConfig) tenantRejectionReason(key, value string) string {
 	if !isLimited {
 		return ""
 	}
-	// A value from the GatewayClass replaces the default limit. A timeout of 0 does not count, but a level of 0 does.
+	// If the GatewayClass sets the key, its value is the limit. A timeout of 0 counts as not set. A compression level of 0
+	// limits the tenant to level 1.
 	classValue, err := strconv.Atoi(g.data[key])
 	if err == nil && (classValue > 0 || strings.HasSuffix(key, "-level")) {
 		limit = max(classValue, 1)
@@ -405,14 +407,14 @@ func (g *GlobalConfig) tenantRejectionReason(key, value string) string {
 	return ""
 }
 
-// findUnenforceableParameters returns the keys that must fail closed, because the fallback of ingress-nginx would be weaker than
-// the value asks for.
+// findUnenforceableParameters returns a reason to fail closed for each TLS or trusted proxy setting that cannot be
+// applied. ingress-nginx would fall back to a default, but that would be less secure than the user asked for.
 func (g *GlobalConfig) findUnenforceableParameters(keys *reader) []string {
 	var reasons []string
 
 	versions := strings.ToLower(keys.getString("ssl-protocols"))
 	hasSupportedVersion := strings.Contains(versions, "tlsv1.2") || strings.Contains(versions, "tlsv1.3")
-	// If the class already fails closed, as it does for a malformed list, no further reason is needed.
+	// Skip this reason if the class already fails closed, for example because ssl-protocols is malformed.
 	if len(g.FailClosed.All) == 0 && versions != "" && !hasSupportedVersion {
 		reasons = append(reasons, "ssl-protocols (it has neither TLSv1.2 nor TLSv1.3)")
 	}

@@ -15,16 +15,16 @@ import (
 )
 
 var (
-	// proxyPassPattern matches the scheme, host, port and path of a proxy_pass URL. A hostname needs a dot, because nginx
-	// would take a name without one for an upstream block.
+	// proxyPassPattern matches the scheme, host, port and path of a proxy_pass URL. The hostname must contain a dot,
+	// because nginx would treat a name without a dot as the name of an upstream block.
 	proxyPassPattern = regexp.MustCompile(
 		`^(?i:http(s?))://([\w-]+(?:\.[\w-]+)+\.?|\[[0-9a-fA-F:.]+\])(?::(\d+))?(/[\w./~@:+,=-]*)?$`)
 	serviceHostPattern = regexp.MustCompile(`^([^.]+)\.([^.]+)\.svc(\.cluster\.local)?\.?$`)
 	serverNamePattern  = regexp.MustCompile(`^[\w.-]+$`)
 )
 
-// maxProxyPasses limits the proxy_pass directives in a snippet, because each path of a host needs a connection pool for
-// each of them.
+// maxProxyPasses limits the proxy_pass directives in a snippet. Each directive needs a connection pool for every path
+// of the host.
 const maxProxyPasses = 100
 
 // compileProxyPass compiles the proxy_pass directive of a block, together with the directives that only configure it.
@@ -32,8 +32,8 @@ const maxProxyPasses = 100
 func (c *compiler) compileProxyPass(block *model.Snippet, directives []nginxconf.Directive,
 	ctx blockContext) ([]nginxconf.Directive, error) {
 	i := slices.IndexFunc(directives, func(d nginxconf.Directive) bool { return d.Name == "proxy_pass" && !d.HasBlock })
-	// Only a taken-over class supports proxy_pass, and only in a snippet's own location or in a location's "if" block.
-	// Anywhere else the directive stays in the list, and compileDirective rejects it.
+	// proxy_pass is supported only in a class taken over from ingress-nginx, and only inside a location or a location's
+	// "if" block that the snippet declares. Anywhere else, leave the directive for compileDirective to reject.
 	if i < 0 || c.reader.takenOverClass == nil || (ctx != contextSnippetLocation && ctx != contextLocationIf) {
 		return directives, nil
 	}
@@ -64,7 +64,6 @@ func (c *compiler) applyProxyPassOptions(pass *model.ProxyPass,
 	var options compiler // collects the timeouts and the body size of this block alone
 	serverName := strings.Trim(pass.Host, ".")
 	var sendSNI bool
-	// The callback applies each directive that it understands, and returns true to remove it from the list.
 	remaining := slices.DeleteFunc(directives, func(d nginxconf.Directive) (applied bool) {
 		value := strings.Join(d.Args, " ")
 		switch d.Name {
@@ -149,7 +148,7 @@ func (c *compiler) checkProxyPass(pass *model.ProxyPass, ctx blockContext) error
 	class := c.reader.takenOverClass
 	addr, err := netip.ParseAddr(strings.TrimSuffix(pass.Host, "."))
 	isIP := err == nil
-	// block-cidrs cannot be enforced if the trusted proxies are invalid, which is what FailClosed.Lists records.
+	// block-cidrs needs the client's IP, which is unknown if the list of trusted proxies is invalid (FailClosed.Lists).
 	classFailsClosed := len(class.FailClosed.All)+len(class.FailClosed.ModSecurity) > 0 ||
 		(len(class.BlockedCIDRs) > 0 && len(class.FailClosed.Lists) > 0)
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// chooseAnnotationName returns the name to read for an annotation that ingress-nginx has renamed. As there, the old name is used
-// only if it has a value and the new name has none.
+// chooseAnnotationName picks the new or the old name of an annotation that ingress-nginx has renamed. It returns
+// oldName only if the Ingress sets oldName and not name.
 func (r *reader) chooseAnnotationName(name, oldName string) string {
 	value := r.getRaw(name)
 	oldValue := r.getRaw(oldName)
@@ -60,7 +60,7 @@ func ParseRanges(list string) (ranges []netip.Prefix, err error) {
 			cidr = netip.PrefixFrom(addr, addr.BitLen()).String()
 		}
 
-		// cidr is empty if neither form matched, which makes this fail.
+		// If entry is neither a CIDR nor an IP address, cidr is empty and ParsePrefix fails.
 		prefix, err := netip.ParsePrefix(cidr)
 		if err != nil {
 			return nil, fmt.Errorf("%.50q is not an address or a range like 10.0.0.0/8", entry)

@@ -22,7 +22,8 @@ func (r *reader) readResponseRewrites() {
 	switch {
 	case from == "" || from == "off": // redirects are not rewritten
 	case from == "default" || to == "" || to == "off":
-		// Use nginx's default: strip the proxy_pass URL, whose host in ingress-nginx is always upstream_balancer.
+		// Apply "proxy_redirect default", which removes the proxy_pass URL from the Location header. In ingress-nginx, the
+		// host of that URL is always upstream_balancer.
 		scheme := "http"
 		if r.Policy.Upstream.Protocol.UsesTLS() {
 			scheme = "https"
@@ -39,8 +40,8 @@ func (r *reader) readResponseRewrites() {
 	options.CookieDomain = r.buildReplacement("proxy-cookie-domain", r.getValidatedReplacement("proxy-cookie-domain"))
 }
 
-// getValidatedReplacement returns the value of a replacement annotation. If the annotation validation of ingress-nginx
-// would reject the value, it returns the class's default instead.
+// getValidatedReplacement returns the value of an annotation such as proxy-cookie-path. If ingress-nginx would reject
+// the value as invalid, it returns the default from the class's ConfigMap instead.
 func (r *reader) getValidatedReplacement(name string) string {
 	value := r.getString(name)
 	if !r.isValidationEnabled() || isValidURL(r.annotations[AnnotationPrefix+name]) {
@@ -52,8 +53,8 @@ func (r *reader) getValidatedReplacement(name string) string {
 	return strings.TrimSpace(r.takenOverClass.annotationDefaults[name])
 }
 
-// buildReplacement parses the text "OLD NEW" from the named annotation. It returns nil if the replacement is off, or if
-// it is invalid, which it reports.
+// buildReplacement parses text of the form "OLD NEW". It returns nil if text is empty or "off". It also returns nil if
+// text is invalid, and then reports a problem for the annotation name.
 func (r *reader) buildReplacement(name, text string) *model.Replacement {
 	if text == "" || text == "off" {
 		return nil

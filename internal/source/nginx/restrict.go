@@ -17,8 +17,8 @@ type annotationRestrictions struct {
 
 const allowSnippetsKey = "allow-snippet-annotations"
 
-// readAnnotationRestrictions reads the keys that restrict annotations. If the class has no ConfigMap, snippets are allowed by
-// default.
+// readAnnotationRestrictions reads allow-snippet-annotations and annotation-value-word-blocklist. Snippets are allowed
+// by default only if the class has no ConfigMap.
 func (g *GlobalConfig) readAnnotationRestrictions(keys *reader) {
 	allowedByDefault := g.ConfigMap == model.ObjectName{}
 	g.snippetsForbidden = !keys.getBoolOr(allowSnippetsKey, allowedByDefault)
@@ -27,8 +27,8 @@ func (g *GlobalConfig) readAnnotationRestrictions(keys *reader) {
 	g.blockedWords = slices.DeleteFunc(words, func(word string) bool { return word == "" })
 }
 
-// checkForbiddenAnnotations reports the annotations that the administrator has forbidden. A blocked word makes the Ingress fail
-// closed.
+// checkForbiddenAnnotations reports the annotations that the administrator has forbidden. An annotation that contains a
+// word from annotation-value-word-blocklist makes the Ingress fail closed.
 func (r *reader) checkForbiddenAnnotations() {
 	if r.takenOverClass == nil {
 		return
@@ -48,7 +48,7 @@ func (r *reader) checkForbiddenAnnotations() {
 			}
 		}
 
-		// Report a snippet that minato applies although the class forbids snippets. A canary does not use its snippets.
+		// A canary's snippets are never applied, so they need no finding.
 		if r.isInheritedByCanary(name) {
 			continue
 		}
@@ -59,8 +59,8 @@ func (r *reader) checkForbiddenAnnotations() {
 	}
 }
 
-// checkSnippetsAllowed returns an error if the class forbids snippets. Call it for directives that could let a request
-// in. Directives that change headers or reject requests work even if snippets are forbidden.
+// checkSnippetsAllowed returns an error if the class forbids snippets. Call it only for directives that can grant
+// access, such as "satisfy any". Directives that change headers or reject requests are applied regardless.
 func (r *reader) checkSnippetsAllowed() error {
 	if r.takenOverClass != nil && r.takenOverClass.snippetsForbidden {
 		return errors.New(`it needs the key ` + allowSnippetsKey + `: "true"`)

@@ -36,10 +36,10 @@ func (r *reader) readRewrite() {
 
 	target := r.getString("rewrite-target")
 	template := r.getTemplate("rewrite-target")
-	// The regex groups $1 to $9 have names of one character, so any longer name is a real variable.
+	// Regex groups are named "1" to "9". A longer name belongs to an nginx variable such as $host.
 	isNamedVariable := func(part model.TemplatePart) bool { return len(part.Variable) > 1 }
 	switch {
-	// The template is empty if the target could not be parsed.
+	// An empty template means that getTemplate could not parse the target.
 	case absoluteURLPattern.MatchString(target) && len(template) == 0:
 		r.failClosed("rewrite-target", "minato cannot read its address")
 	case absoluteURLPattern.MatchString(target):
@@ -53,7 +53,7 @@ func (r *reader) readRewrite() {
 	case slices.ContainsFunc(template, isNamedVariable):
 		r.reportProblem("rewrite-target", "it can only have groups of the path, such as $1")
 	case len(template) > 0:
-		// The whole target has been parsed, so parsing its parts cannot fail.
+		// getTemplate has parsed the whole target, so parsing its path and query cannot fail.
 		path, query, hasQuery := strings.Cut(target, "?")
 		r.Policy.Rewrite, _ = r.parseTemplate(path)
 		if hasQuery {
@@ -63,8 +63,8 @@ func (r *reader) readRewrite() {
 	}
 }
 
-// appendRequestQuery appends the query of the request to a rewrite target, whose source text is raw. As in nginx, the
-// request's query goes after the target's own query, and a trailing "?" in the target suppresses it.
+// appendRequestQuery appends the request's query string to a rewrite target, after any query that the target has. raw
+// is the target before parsing. As in nginx, nothing is appended if raw ends in "?".
 func appendRequestQuery(target model.Template, raw string) model.Template {
 	last := &target[len(target)-1]
 	switch {
@@ -77,7 +77,6 @@ func appendRequestQuery(target model.Template, raw string) model.Template {
 	return append(target, model.TemplatePart{Variable: "is_args"}, model.TemplatePart{Variable: "args"})
 }
 
-// readRedirects reads the annotations for redirects and server aliases.
 func (r *reader) readRedirects() {
 	if !r.getBoolOr("ssl-redirect", true) {
 		r.Policy.HTTPSRedirect = model.RedirectNever
@@ -112,8 +111,9 @@ func (r *reader) readRedirects() {
 	}
 }
 
-// readFixedRedirect reads an annotation that redirects all requests. If its URL is invalid, the Ingress fails closed,
-// because the requests were not meant to reach the backend. A code outside 300 to maxCode becomes defaultCode.
+// readFixedRedirect reads permanent-redirect or temporal-redirect, which redirect all requests. If the URL is invalid,
+// the Ingress fails closed, because the requests were not meant to reach the backend. defaultCode replaces a status
+// code that is not between 300 and maxCode.
 func (r *reader) readFixedRedirect(name string, code, defaultCode, maxCode int) {
 	target := r.getString(name)
 	if target == "" {
@@ -136,7 +136,6 @@ func (r *reader) readFixedRedirect(name string, code, defaultCode, maxCode int) 
 	r.Policy.StaticResponse = &model.StaticResponse{Status: code, Location: location}
 }
 
-// readBackendOptions reads the annotations for the backend protocol, timeouts, retries and load balancing.
 func (r *reader) readBackendOptions() {
 	upstream := &r.Policy.Upstream
 
@@ -158,7 +157,7 @@ func (r *reader) readBackendOptions() {
 	upstream.SendTimeout = r.getSeconds("proxy-send-timeout")
 
 	r.Policy.MaxAttempts = r.getInt("proxy-next-upstream-tries", maxUpstreamTries, 0)
-	if r.getString("proxy-next-upstream-tries") == "0" { // unlimited in nginx
+	if r.getString("proxy-next-upstream-tries") == "0" { // in nginx, 0 means unlimited
 		r.Policy.MaxAttempts = maxUpstreamTries
 	}
 	r.readRetryPolicy()
@@ -185,22 +184,22 @@ var moduleVariablePattern = regexp.MustCompile(
 		`invalid|limit|msec|nginx|opentelemetry|pass|pid|pipe|proxy|realip|remote|request|sent|server|ssl|status|` +
 		`tcpinfo|time|upstream)(_|$)`)
 
-// readUpstreamHashBy reads upstream-hash-by, the key for choosing a backend by hashing.
 func (r *reader) readUpstreamHashBy() model.Template {
 	const name = "upstream-hash-by"
 	text := r.getString(name)
 	_, err := r.parseTemplate(text)
 	if err != nil && isCanary(r.annotations) {
-		return nil // a snippet of the main Ingress may define the variable, so use that Ingress's key
+		return nil // use the main Ingress's key instead, because its snippets may define the unknown variable
 	}
-	// Only a taken-over class tolerates unknown variables. Otherwise getTemplate reports the error.
+	// In minato's own classes, an unknown variable is an error, which getTemplate reports.
 	if err == nil || r.takenOverClass == nil {
 		return r.getTemplate(name)
 	}
 
-	// ingress-nginx treats an undefined variable as empty, so such a variable becomes the constant "-". A variable that a
-	// module or a snippet might define is kept, and is reported below if minato does not know it.
-	snippets := fmt.Sprint(r.takenOverClass.data["http-snippet"], r.takenOverClass.data["server-snippet"], r.takenOverClass.data["location-snippet"],
+	// In ingress-nginx, an undefined variable is the same for all requests, so replace it with the constant "-". Keep a
+	// variable that an nginx module or a snippet might define; parsing the key then fails below.
+	classData := r.takenOverClass.data
+	snippets := fmt.Sprint(classData["http-snippet"], classData["server-snippet"], classData["location-snippet"],
 		r.annotations[AnnotationPrefix+"server-snippet"], r.annotations[AnnotationPrefix+"configuration-snippet"])
 	text = variablePattern.ReplaceAllStringFunc(text, func(variable string) string {
 		bareName := strings.Trim(variable, "${}")
@@ -303,7 +302,8 @@ func (r *reader) readCustomErrors() {
 		if r.takenOverClass == nil {
 			statuses = nil
 		} else {
-			// In a taken-over class, an Ingress cannot turn interception off if the ConfigMap turns it on.
+			// As in ingress-nginx, the annotation has no effect if the ConfigMap sets custom-http-errors, unless the ConfigMap
+			// disables interception too.
 			disabledForClass, _ := strconv.ParseBool(r.classDefault(disableIntercept))
 			r.Policy.PassBackendErrors = disabledForClass || r.classDefault("custom-http-errors") == ""
 		}
@@ -316,7 +316,7 @@ func (r *reader) readCustomErrors() {
 	case service != "":
 		r.Policy.DefaultBackend.Service = service
 		r.Policy.CustomErrors = statuses
-	// A taken-over class sends the errors to its own default backend.
+	// Without the default-backend annotation, ingress-nginx sends the errors to its --default-backend-service.
 	case r.takenOverClass != nil:
 		r.Policy.CustomErrors = statuses
 		if len(statuses) > 0 && r.takenOverClass.Flags.DefaultBackend.Name == "" {
@@ -343,10 +343,9 @@ func (r *reader) readErrorStatuses() []int {
 	return statuses
 }
 
-// readAffinity reads the annotations for cookie-based session affinity.
 func (r *reader) readAffinity() {
 	enabled := r.getEnum("affinity", "", "cookie") != ""
-	// The mode is only validated. In both modes, minato keeps a client on its backend for as long as that exists.
+	// affinity-mode is only validated. In both modes, a client stays on its backend until that backend is removed.
 	r.getEnum("affinity-mode", "balanced", "persistent")
 
 	affinity := &model.CookieAffinity{

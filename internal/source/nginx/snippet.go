@@ -50,7 +50,7 @@ func (r *reader) defineVariables(directives []nginxconf.Directive) {
 
 	for _, d := range directives {
 		switch {
-		// The variable becomes another name for a header or cookie in the auth server's response.
+		// After "auth_request_set $user $upstream_http_x_user", $user is an alias for that header of the auth response.
 		case setsAuthVariable(d):
 			r.snippetVariables[variableName(d.Args[0])] = variableName(d.Args[1])
 		case d.Name == "set" && len(d.Args) == 2:
@@ -100,7 +100,7 @@ func (r *reader) readSnippets() {
 		return
 	}
 
-	// Move the parts that the policy can express out of the snippet, and keep the snippet only if something is left.
+	// Move the allow and deny rules and the response headers into the route policy.
 	snippet := *merged
 	r.addAddressRules(snippet.AddressRules, configuration.satisfyMode)
 	r.Policy.ResponseHeaders = append(r.Policy.ResponseHeaders, snippet.Headers...)
@@ -114,7 +114,8 @@ func (r *reader) readSnippets() {
 		snippet.ProxyPasses = nil
 	}
 
-	// A failure has already made the whole Ingress fail closed. String summarizes the rest, except for two settings.
+	// Keep the snippet only if it still does something. String covers every setting except DefaultType and SkipAccessLog.
+	// FailClosedReason is not needed, because readConfigurationSnippet has already made the Ingress fail closed.
 	snippet.FailClosedReason = ""
 	if snippet.String() != "" || snippet.DefaultType != "" || snippet.SkipAccessLog {
 		r.Policy.Snippet = &snippet
@@ -131,8 +132,8 @@ func (r *reader) readServerSnippet() {
 		r.ServerSnippet = server.Snippet
 	}
 
-	// In minato's own classes, the paths inherit headers such as Host and X-Forwarded-For from the server-snippet. In
-	// ingress-nginx they would not.
+	// Unlike ingress-nginx, minato's own classes apply headers such as Host and X-Forwarded-For from the server-snippet to
+	// the paths of the Ingress.
 	if r.takenOverClass == nil {
 		headers := slices.DeleteFunc(server.proxyHeaders, func(header model.Header) bool {
 			return !proxyOwnedHeaders.MatchString(header.Name)
@@ -199,10 +200,9 @@ func (r *reader) setRequestHeaders(headers []model.Header) {
 	}
 }
 
-// addAddressRules applies the allow, deny and satisfy directives of a snippet. The rules come after the source ranges
-// from the annotations or, if there are none, after those from the ConfigMap.
+// addAddressRules applies the allow, deny and satisfy directives of a snippet. The directives are checked after the
+// source ranges, which come from the annotations or else from the ConfigMap.
 func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
-	// Work on a copy of the access control, so that the original stays unchanged.
 	var access model.AccessControl
 	if r.Policy.Access != nil {
 		access = *r.Policy.Access
@@ -212,14 +212,14 @@ func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
 	access.SatisfyAny = cmp.Or(satisfy, annotatedSatisfy) == "any"
 
 	if class := r.takenOverClass; class != nil && len(rules) > 0 {
-		// Skip the rules if the class has an allowlist, because that list then decides about every address. Also skip them if
-		// the Ingress inherits an invalid list, because EffectiveAccess then makes it fail closed.
+		// If the class has an allowlist, that list already allows or denies every address, so the rules are never reached. If
+		// the Ingress inherits an invalid list from the class, it fails closed, so the rules do not matter either.
 		classHasAllowlist := len(class.Allow)+len(class.FailClosed.Allow) > 0
 		inheritsInvalidDenylist := len(access.Deny) == 0 && len(class.FailClosed.Deny) > 0
 		if classHasAllowlist || inheritsInvalidDenylist {
 			return
 		}
-		if len(access.Deny) == 0 { // the rules would otherwise displace the denylist of the class
+		if len(access.Deny) == 0 { // keep the class's denylist, which the rules would otherwise replace
 			access.Deny = class.Deny
 		}
 	}
@@ -231,8 +231,8 @@ func (r *reader) addAddressRules(rules []model.AddressRule, satisfy string) {
 	}
 }
 
-// readAuthSnippet reads auth-snippet and returns its headers for the auth server. It stores the steps, which can answer
-// instead of the auth server, in r.authSteps.
+// readAuthSnippet reads auth-snippet, and returns the headers that the snippet sends to the auth server. Directives
+// such as "if" and "return", which can allow or deny a request without the auth server, go into r.authSteps.
 func (r *reader) readAuthSnippet() []model.Header {
 	compiled := r.compileSnippet("auth-snippet", contextAuth)
 	if compiled.Snippet == nil {
@@ -258,7 +258,7 @@ func (r *reader) readAuthSnippet() []model.Header {
 type classSnippets struct {
 	locationSnippet compiledSnippet
 	upstreamNames   []string          // names of the upstream blocks in http-snippet
-	variables       map[string]string // see reader.snippetVariables
+	variables       map[string]string // maps each variable that the snippets define to its model.Template name
 }
 
 // readSnippets reads http-snippet, server-snippet and location-snippet from the ConfigMap. If one of them cannot be
@@ -307,7 +307,6 @@ func IsHarmlessSnippet(snippet string) bool {
 	return err == nil && neverRestrictAccess(directives)
 }
 
-// neverRestrictAccess reports whether all directives are known not to restrict access.
 func neverRestrictAccess(directives []nginxconf.Directive) bool {
 	for _, d := range directives {
 		if !neverRestrictsAccess(d) {

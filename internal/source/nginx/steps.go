@@ -21,7 +21,7 @@ var (
 
 // compileStep compiles a return, rewrite, set or break directive, and adds it to the steps of block.
 func (c *compiler) compileStep(block *model.Snippet, d nginxconf.Directive, ctx blockContext) error {
-	var step model.SnippetStep // the zero step means "break"
+	var step model.SnippetStep // for "break", step stays empty
 	var err error
 	switch {
 	case d.Name == "return":
@@ -134,7 +134,7 @@ func (c *compiler) compileSet(args []string, ctx blockContext) (*model.SnippetSe
 
 	name := variableName(args[0])
 	resolved := c.reader.snippetVariables[name]
-	// Only a variable that a snippet has defined may be set, or $args outside of an auth snippet.
+	// A snippet may set its own variables. It may also set $args, except in an auth-snippet.
 	if name != "" && strings.HasPrefix(resolved, model.SetVariablePrefix) {
 		name = resolved
 	} else if name != "args" || ctx.isAuth() {
@@ -189,8 +189,8 @@ func (c *compiler) compileVariableMap(d nginxconf.Directive) error {
 	return nil
 }
 
-// mapKeysAsDirectiveArgs turns the keys of map entries into directive arguments, so that defineVariables finds the named
-// groups in them.
+// mapKeysAsDirectiveArgs wraps the key of each map entry in a directive, as its argument. defineVariables searches only
+// arguments for named regex groups.
 func mapKeysAsDirectiveArgs(entries []nginxconf.Directive) []nginxconf.Directive {
 	var directives []nginxconf.Directive
 	for _, entry := range entries {
@@ -239,7 +239,7 @@ func (c *compiler) compileMapEntry(variableMap *model.VariableMap, entry nginxco
 		pattern := model.MapPattern{Pattern: regexp.MustCompile(regex.String()), Result: result}
 		variableMap.Patterns = append(variableMap.Patterns, pattern)
 	default:
-		// A plain key matches in any case. A leading backslash only escapes a special first character.
+		// A plain key is case-insensitive. Drop a leading backslash, which escapes a key such as "\~a" or "\default".
 		variableMap.Exact[strings.ToLower(strings.TrimPrefix(key, `\`))] = result
 	}
 	return nil

@@ -40,7 +40,8 @@ func ParseStreams(name model.ObjectName, protocol model.Protocol, data map[strin
 	return streams
 }
 
-// checkStreamPort returns an error if minato cannot listen on the port of a stream in addition to the accepted streams.
+// checkStreamPort returns an error if the stream's port is reserved or already taken, or if there are too many streams.
+// accepted lists the streams that have passed this check.
 func checkStreamPort(stream model.Stream, accepted []model.Stream) error {
 	switch {
 	case stream.Protocol == model.TCP && isProxyPort(stream.Port):
@@ -59,7 +60,6 @@ func isProxyPort(port uint16) bool {
 		model.IsGatewayTargetPort(int(port))
 }
 
-// parseStream parses one entry of a tcp-services or udp-services ConfigMap.
 func parseStream(protocol model.Protocol, key, value string) (model.Stream, error) {
 	port, err := strconv.ParseUint(key, 10, 16)
 	stream := model.Stream{Protocol: protocol, Port: uint16(port)}

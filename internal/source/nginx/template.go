@@ -33,7 +33,7 @@ func isKnownVariable(name string) bool {
 	})
 }
 
-// variableName returns the name of the variable that text consists of, or "" if text is anything else. The name is
+// variableName returns "host" for "$host" or "${host}". It returns "" if text is not exactly one variable. The name is
 // converted to lower case, unless it refers to a cookie.
 func variableName(text string) string {
 	if variablePattern.FindString(text) != text {
@@ -52,7 +52,6 @@ func (r *reader) parseTemplate(text string) (model.Template, error) {
 	var template model.Template
 	rest := text
 	for rest != "" {
-		// Consume the literal text up to the next "$", if there is any.
 		literalEnd := strings.IndexByte(rest, '$')
 		if literalEnd < 0 {
 			literalEnd = len(rest)
@@ -84,8 +83,8 @@ func (r *reader) resolveVariable(name string) (string, bool) {
 	if resolved, ok := r.snippetVariables[name]; ok {
 		return resolved, true
 	}
-	// In nginx, upstream_http_ means a response header of the backend. A model.Template calls that sent_http_, because it
-	// uses upstream_http_ for the response of the auth server.
+	// In nginx, $upstream_http_NAME is a header of the backend's response. model.Template calls that sent_http_NAME, and
+	// reserves upstream_http_NAME for the auth server's response.
 	if header, ok := strings.CutPrefix(name, "upstream_http_"); ok {
 		return "sent_http_" + header, true
 	}

@@ -11,8 +11,8 @@ import (
 // maxVerifyDepth is OpenSSL's limit for the length of a certificate chain.
 const maxVerifyDepth = 100
 
-// Patterns for auth-tls-error-page. The first two match the URLs that ingress-nginx accepts with and without annotation
-// validation. The third matches the paths and named locations that it also accepts.
+// Patterns for the values of auth-tls-error-page that ingress-nginx accepts: a URL if annotation validation is on, a
+// URL if it is off, and a path or named location.
 var (
 	errorPagePattern            = regexp.MustCompile(`^(https?://)?[A-Za-z0-9.-]+(:\d+)?(/[\w.-]+)*/?$`)
 	unvalidatedErrorPagePattern = regexp.MustCompile(`^https?://[!#%-:<-z|~]+$`)
@@ -74,7 +74,7 @@ func (r *reader) readClientAuth() *model.ClientAuth {
 	case model.ClientAuthRequired, model.ClientAuthOff, model.ClientAuthOptional, model.ClientAuthOptionalNoCA:
 		auth.Mode = mode
 	case "":
-	default: // even "Off" ends up here, because only the exact spelling may let more clients in
+	default: // any other value, even "Off", keeps requiring a client certificate
 		r.reportHint("auth-tls-verify-client", "clients need a certificate; write one of on, off, optional, optional_no_ca")
 	}
 
@@ -97,8 +97,9 @@ func (r *reader) readClientAuth() *model.ClientAuth {
 	return auth
 }
 
-// checkClientAuthWithoutSecret handles the auth-tls-* annotations of an Ingress that lacks auth-tls-secret. They have
-// no effect in ingress-nginx. In minato's own classes, they make the hosts fail closed unless they are off.
+// checkClientAuthWithoutSecret handles an Ingress that has auth-tls-* annotations but no auth-tls-secret. ingress-nginx
+// ignores those annotations. minato's own classes make the hosts fail closed, unless the annotation's value is "off" or
+// similar.
 func (r *reader) checkClientAuthWithoutSecret() {
 	suffixes := []string{"verify-client", "verify-depth", "error-page", "match-cn", "pass-certificate-to-upstream"}
 	for _, suffix := range suffixes {
@@ -162,7 +163,8 @@ func (r *reader) readBackendTLS() *model.BackendTLS {
 				r.reportHint(name, "it has no effect without proxy-ssl-secret")
 			}
 		}
-		// Verification needs the CAs from the Secret. A taken-over class goes on without it, as ingress-nginx does.
+		// Backends cannot be verified without the CAs in the Secret. ingress-nginx then skips verification, and so does a
+		// class taken over from it. minato's own classes fail closed.
 		if backend.Verify && r.takenOverClass != nil {
 			r.reportHint("proxy-ssl-verify", "it has no effect without proxy-ssl-secret, so backends are not verified")
 		} else if backend.Verify {
@@ -191,7 +193,7 @@ func (r *reader) readBackendTLS() *model.BackendTLS {
 	if ok {
 		return backend
 	}
-	// The Secret's name is malformed. Only minato's own classes go on without it, and only if they verify nothing.
+	// proxy-ssl-secret is malformed, so fail closed. The exception is minato's own classes with proxy-ssl-verify off.
 	if backend.Verify || r.takenOverClass != nil {
 		r.failClosed("proxy-ssl-secret", secretNameAdvice)
 	} else {

@@ -9,8 +9,8 @@ import (
 	"minato/internal/text/plural"
 )
 
-// readTLS reads the ConfigMap keys for TLS. They can only narrow what minato accepts, so the settings of one class
-// never make a connection weaker than another class allows.
+// readTLS reads the ConfigMap keys for TLS. The keys can only disable versions, ciphers and curves that minato
+// supports, so one class cannot weaken the connections of another.
 func (g *GlobalConfig) readTLS(keys *reader) {
 	config := &g.TLS
 	config.AllowCrossNamespace = keys.getBool("allow-cross-namespace-resources")
@@ -20,7 +20,8 @@ func (g *GlobalConfig) readTLS(keys *reader) {
 	config.RejectUnknownSNI = keys.getBool("ssl-reject-handshake")
 	config.OCSPStapling = keys.getBool("enable-ocsp")
 
-	// minato has no session cache, so session tickets replace it unless they are turned off.
+	// minato has no TLS session cache, and uses session tickets instead. So ssl-session-tickets defaults to the value of
+	// ssl-session-cache.
 	wantsSessionCache := keys.getBoolOr("ssl-session-cache", true)
 	config.NoSessionTickets = !keys.getBoolOr("ssl-session-tickets", wantsSessionCache)
 
@@ -30,7 +31,7 @@ func (g *GlobalConfig) readTLS(keys *reader) {
 	}
 	config.Versions = versions
 
-	// If early data is enabled, the key stays unhandled, so that it is listed as ignored.
+	// minato does not support TLS early data. Accept the key only if it is off; otherwise it is listed as ignored.
 	if IsOff(keys.annotations[AnnotationPrefix+"ssl-early-data"]) {
 		keys.markHandled("ssl-early-data")
 	}
@@ -108,17 +109,18 @@ func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.C
 	words := strings.FieldsFunc(r.getString(name), func(c rune) bool { return strings.ContainsRune(":,; \t\r\n", c) })
 
 	var allowed, banned model.CipherSuites
-	// allowed and banned are bit sets. "-" removes suites that a later word may add again; "!" bans them for good.
 	var unknown []string
 	for _, word := range words {
-		// Drop the suffixes @STRENGTH and @SECLEVEL. The first only sorts. The second can be ignored, because no level
-		// excludes a usable suite for all keys.
+		// Ignore @STRENGTH, which only sorts the list. Ignore @SECLEVEL too: for each suite that minato supports, every level
+		// allows it with some key.
 		word, _, _ = strings.Cut(word, "@")
 		matched := matchCipherSuites(strings.TrimLeft(word, "!+-")) & usable
 		switch {
-		case word == "", word[0] == '+': // only changes the order
+		case word == "", word[0] == '+': // "+" only changes the order
+		// "!" removes suites for good
 		case word[0] == '!':
 			banned |= matched
+		// "-" removes suites, but a later word may add them again
 		case word[0] == '-':
 			allowed &^= matched
 		case matched != 0:
@@ -136,15 +138,15 @@ func (r *reader) getCipherSuites(name string, usable model.CipherSuites) model.C
 	return allowed
 }
 
-// isCipherUnusedByNginx reports whether an entry of a cipher list usually has no effect in ingress-nginx either. DHE
-// needs ssl-dh-param, which is reported separately, and the list does not apply to TLS 1.3.
+// isCipherUnusedByNginx reports whether an entry of a cipher list usually has no effect in ingress-nginx. That is true
+// for DHE ciphers, which need ssl-dh-param, and for TLS 1.3 ciphers, which the list does not control.
 func isCipherUnusedByNginx(word string) bool {
 	return slices.ContainsFunc([]string{"DHE", "EDH", "TLS_AES", "TLS_CHACHA20"}, func(prefix string) bool {
 		return strings.HasPrefix(word, prefix)
 	})
 }
 
-// reportUnsupportedEntries reports the entries of a list that minato does not support. anySupported says whether the list
+// reportUnsupportedEntries reports the entries of a list that minato does not support. anySupported is true if the list
 // also has supported entries.
 func (r *reader) reportUnsupportedEntries(name string, unknown []string, anySupported bool) {
 	unknown = plural.Truncate(unknown, 3)

@@ -45,8 +45,8 @@ func (g *GlobalConfig) readTrustedProxies(keys *reader) {
 	g.readTrustedProxyRanges(keys)
 }
 
-// readTrustedProxyRanges replaces the default ranges of trusted proxies if proxy-real-ip-cidr is set. If the key is empty or
-// invalid, no proxy is trusted.
+// readTrustedProxyRanges replaces the default ranges of trusted proxies if proxy-real-ip-cidr is set. If the key is
+// empty or invalid, no proxy is trusted.
 func (g *GlobalConfig) readTrustedProxyRanges(keys *reader) {
 	const key = "proxy-real-ip-cidr"
 	if _, isSet := g.data[key]; !isSet {
@@ -62,7 +62,8 @@ func (g *GlobalConfig) readTrustedProxyRanges(keys *reader) {
 	ranges, err := ParseRanges(strings.Join(entries, ","))
 	g.TrustedProxies.Ranges = ranges
 	if err != nil && len(g.ClientIPKeys) > 0 {
-		// Allowlists and denylists would now see the proxy's address instead of the client's, and might allow it.
+		// No proxy is trusted now, so allowlists and denylists would check the proxy's IP instead of the client's. That could
+		// let the wrong clients in, so Ingresses with such lists fail closed.
 		g.FailClosed.Lists = []string{fmt.Sprintf("%s (%v)", key, err)}
 		keys.reportProblem(key, "no proxy in front is trusted, because %v", err)
 	}
@@ -94,7 +95,7 @@ func (g *GlobalConfig) readHeaders(keys *reader) {
 
 	requestHeaders, refused := g.loadHeaders(keys, "proxy-set-headers")
 	headers.Request = requestHeaders
-	if refused { // backends may trust these headers
+	if refused { // backends may trust these headers, and clients could otherwise forge them
 		g.FailClosed.All = append(g.FailClosed.All, "proxy-set-headers (minato may not read its ConfigMap)")
 	}
 }
@@ -126,9 +127,9 @@ func (r *reader) readHSTS() string {
 	return value
 }
 
-// loadHeaders returns the headers in the ConfigMap that a key refers to. A header with an invalid value is returned
-// without a value, which removes it, so that a client cannot supply it instead. refused is true if minato may not read
-// the ConfigMap.
+// loadHeaders returns the headers from the ConfigMap that key refers to. If a header's value is invalid, the header
+// gets an empty value. The proxy then removes that header, so a client cannot forge it. refused is true if minato may
+// not read the ConfigMap.
 func (g *GlobalConfig) loadHeaders(keys *reader, key string) (headers []model.Header, refused bool) {
 	configMap, err := model.ParseObjectName(keys.getString(key))
 	if err != nil {

@@ -58,7 +58,6 @@ var (
 	isValidURL        = charsetValidator(urlChars + " ")
 )
 
-// isValidServerList reports whether every entry of a comma-separated list is a valid server name.
 func isValidServerList(list string) bool {
 	return !slices.ContainsFunc(strings.Split(list, ","), func(name string) bool { return !isValidServerName(name) })
 }
@@ -115,8 +114,7 @@ func (r *reader) isValidationEnabled() bool {
 	return r.takenOverClass != nil && !r.takenOverClass.Flags.NoAnnotationValidation
 }
 
-// reportRejectedValues reports the annotation values that ingress-nginx rejects, because it then behaves differently
-// from minato.
+// reportRejectedValues reports the annotation values that ingress-nginx would reject but minato applies.
 func (r *reader) reportRejectedValues() {
 	if !r.isValidationEnabled() || r.takenOverClass.MaybeOtherController {
 		return
@@ -127,7 +125,8 @@ func (r *reader) reportRejectedValues() {
 		if !hasPrefix {
 			continue
 		}
-		i := slices.IndexFunc(validationRules, func(rule validationRule) bool { return containsWord(rule.annotationNames, name) })
+		coversName := func(rule validationRule) bool { return containsWord(rule.annotationNames, name) }
+		i := slices.IndexFunc(validationRules, coversName)
 		if i < 0 {
 			continue
 		}
@@ -137,11 +136,11 @@ func (r *reader) reportRejectedValues() {
 		if value == "" || rule.accepts(value) || r.isUnusedAuthAnnotation(name) {
 			continue
 		}
-		// A canary does not use this annotation, so it matters only if ingress-nginx drops the whole Ingress.
+		// If a canary does not use the annotation, an invalid value matters only if ingress-nginx drops the whole Ingress.
 		if rule.reaction != reactionDropIngress && r.isInheritedByCanary(name) {
 			continue
 		}
-		// ingress-nginx only ignores the value, and minato already has a finding about it.
+		// Avoid a second finding for the same annotation if ingress-nginx would merely ignore the value.
 		if rule.reaction == reactionIgnoreValue && slices.Contains(r.namesWithFindings, name) {
 			continue
 		}
