@@ -28,13 +28,13 @@ func (r *ruleReader) recordKongAnnotations(annotations map[string]string) {
 
 // parsedAnnotations holds the access control annotations of an object, and the annotations that minato ignores.
 type parsedAnnotations struct {
-	unenforceableRestrictions []string                  // restrictions that minato cannot enforce, as "the annotation NAME"
-	serveUnprotected          bool                      // model.ServeUnprotectedAnnotation is enabled
+	unenforceableRestrictions []string                  // each formatted as "the annotation NAME"
+	serveUnprotected          bool                      // serve traffic despite those restrictions
 	rawSourceRanges           string                    // comma-separated CIDRs of the clients that may use a Gateway
 	ignored                   *model.IgnoredAnnotations // nil if no annotation is ignored
 }
 
-// misspelledSourceRangesPattern matches common misspellings of the source ranges annotation, such as one without ".beta".
+// misspelledSourceRangesPattern matches common misspellings of the load-balancer-source-ranges annotation.
 var misspelledSourceRangesPattern = regexp.MustCompile(`(?i)(load.?balancer|lb).?source.?ranges?$`)
 
 // readAnnotations parses the annotations in metadata and spec.infrastructure. It returns nil if none is relevant.
@@ -56,15 +56,17 @@ func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, val
 		parsed.ignored = &model.IgnoredAnnotations{Metadata: ignored, Infrastructure: ignoredForService}
 	}
 
-	// Collect the restrictions that minato cannot enforce. A misspelled source ranges annotation is one of them, unless
-	// the correct annotation has the same value.
+	// Collect the access restrictions that minato cannot enforce. A misspelled load-balancer-source-ranges annotation
+	// counts as one, unless the correctly spelled annotation has the same value.
 	for _, annotations := range []map[string]string{metadata, infrastructure} {
 		for key, value := range annotations {
-			misspelled := key != rangesKey && misspelledSourceRangesPattern.MatchString(key) && u.GetKind() == model.KindGateway
+			misspelled := key != rangesKey && misspelledSourceRangesPattern.MatchString(key) &&
+				u.GetKind() == model.KindGateway
 			ranges := strings.TrimSpace(value)
 			switch {
 			case misspelled && ranges != "" && ranges != parsed.rawSourceRanges:
-				parsed.unenforceableRestrictions = append(parsed.unenforceableRestrictions, "the annotation "+key+" (write "+rangesKey+")")
+				description := "the annotation " + key + " (write " + rangesKey + ")"
+				parsed.unenforceableRestrictions = append(parsed.unenforceableRestrictions, description)
 			case restrictsAccess(key, value):
 				parsed.unenforceableRestrictions = append(parsed.unenforceableRestrictions, "the annotation "+key)
 			}
@@ -72,7 +74,8 @@ func readAnnotations(u *unstructured.Unstructured, restrictsAccess func(key, val
 	}
 	slices.Sort(parsed.unenforceableRestrictions)
 
-	hasAccessControl := len(parsed.unenforceableRestrictions) > 0 || parsed.serveUnprotected || parsed.rawSourceRanges != ""
+	hasAccessControl := len(parsed.unenforceableRestrictions) > 0 || parsed.serveUnprotected ||
+		parsed.rawSourceRanges != ""
 	if !hasAccessControl && parsed.ignored == nil {
 		return nil
 	}

@@ -30,13 +30,12 @@ func (j *resolveJob) commitRoute(exists bool) {
 		return
 	}
 
-	// Gateways and policies read this route through its groups, so they must be joined again.
+	// The route has changed, so the Gateways and BackendTLSPolicies that depend on its groups must be resolved again.
 	j.graph.invalidateAll(groups)
 	j.adjustAttachedRouteCounts(old.Listeners(), -1)
 	j.adjustAttachedRouteCounts(route.Listeners(), +1)
 }
 
-// adjustAttachedRouteCounts adds delta to the number of routes that are attached to each of the listeners.
 func (j *resolveJob) adjustAttachedRouteCounts(listeners []model.ListenerRef, delta int) {
 	for _, l := range listeners {
 		count, _ := j.snapshot.AttachedRoutes.Get(l)
@@ -65,12 +64,12 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 		return route, nil
 	}
 
-	// With TakeOverAll, the routes of other controllers are joined too, but with fewer checks.
+	// With TakeOverAll, minato also analyzes the routes of other controllers, but checks them less strictly.
 	isMinatoParent := func(p model.RouteParent) bool { return isMinatoGateway(j.snapshot.Gateway(p.Gateway)) }
 	j.isForOtherController = j.TakeOverAll && !slices.ContainsFunc(route.Parents, isMinatoParent)
 
 	routeFindings := ptr.Deref(j.route.findings, findings{})
-	// Clipped, so that appending never changes the stored findings.
+	// Clip the slice, so that the resolver's appends cannot modify the findings stored with the route.
 	resolver.unresolvedRefs = slices.Clip(routeFindings.unresolvedRefs)
 	route.Rules = resolver.resolveRules(route.Rules)
 	j.failRestrictedRules(route.Rules, &routeFindings)
@@ -88,8 +87,8 @@ func (j *resolveJob) resolveRoute() (*model.Route, []model.ObjectRef) {
 	return route, resolver.dependencyGroups
 }
 
-// attachToParents fills in route.Parents, and tells the resolver how the listeners reach the backends. For each
-// parent, it returns the reason why that parent refuses the route, or nil.
+// attachToParents fills in route.Parents, and records in resolver whether the proxy connects to the backends. The
+// result has one entry per parent: the reason why the parent refuses the route, or nil.
 func (j *resolveJob) attachToParents(route *model.Route, resolver *backendResolver) []*problem {
 	refusals := make([]*problem, len(route.Parents))
 	for i, ref := range j.route.parents {
@@ -109,10 +108,10 @@ func (j *resolveJob) attachToParents(route *model.Route, resolver *backendResolv
 		accepting, refusals[i] = j.findAcceptingListeners(status, parent)
 		for _, l := range accepting {
 			status.Attachments = append(status.Attachments, l.toAttachment())
-			// The Gateway finds its TCP and UDP routes through a group. For all other routes, the proxy itself connects to the
-			// backends, unless the listener passes TLS through.
 			if j.Ref.Kind == model.KindTCPRoute || j.Ref.Kind == model.KindUDPRoute {
-				resolver.dependencyGroups = append(resolver.dependencyGroups, model.ObjectRef{Kind: groupStreamRoutes, ObjectName: parent.gateway})
+				// The Gateway reads this group to find its TCP and UDP routes.
+				group := model.ObjectRef{Kind: groupStreamRoutes, ObjectName: parent.gateway}
+				resolver.dependencyGroups = append(resolver.dependencyGroups, group)
 			} else if !l.passthrough {
 				resolver.proxyDialsBackends = true
 			}
@@ -123,7 +122,8 @@ func (j *resolveJob) attachToParents(route *model.Route, resolver *backendResolv
 
 // routeConditions returns the status conditions of the route for one parent. refusal is nil if the route is attached.
 func (j *resolveJob) routeConditions(routeFindings findings, refusal *problem, unresolved problems) model.Conditions {
-	conditions := model.Conditions{j.acceptedCondition(routeFindings.ignoredSettings...), j.resolvedRefsCondition(unresolved)}
+	accepted := j.acceptedCondition(routeFindings.ignoredSettings...)
+	conditions := model.Conditions{accepted, j.resolvedRefsCondition(unresolved)}
 
 	dropped := routeFindings.droppedRules
 	switch {
@@ -150,18 +150,19 @@ func (j *resolveJob) lookupParent(ref model.ParentRef) *routeParent {
 	switch {
 	case v == nil:
 		return &routeParent{unservedReason: fmt.Sprintf("there is no %s", ref.ObjectRef)}
-	case v.asRouteParent == nil && v.listenerSet == nil: // a Gateway whose join has panicked
+	case v.asRouteParent == nil && v.listenerSet == nil: // resolving the Gateway has panicked
 		return &routeParent{unservedReason: fmt.Sprintf("%s is set aside", ref.ObjectRef)}
-	case v.asRouteParent == nil: // a ListenerSet that no Gateway has joined
+	case v.asRouteParent == nil: // a ListenerSet without a parent Gateway
 		return &routeParent{unservedReason: fmt.Sprintf("the Gateway of %s does not exist", ref.ObjectRef)}
 	default:
 		return v.asRouteParent
 	}
 }
 
-// findAcceptingListeners returns the listeners of a parent that accept the route, or the reason why none does. If none
-// does because of allowedRoutes, status.NamespaceRefused says whether a listener refused the route's namespace.
-func (j *resolveJob) findAcceptingListeners(status *model.RouteParent, parent *routeParent) ([]listenerSummary, *problem) {
+// findAcceptingListeners returns the listeners of a parent that accept the route, or else the reason why none does. It
+// sets status.NamespaceRefused if that reason is allowedRoutes, and a listener excludes the route's namespace.
+func (j *resolveJob) findAcceptingListeners(status *model.RouteParent,
+	parent *routeParent) ([]listenerSummary, *problem) {
 	ref := status.Ref
 	protocolMatches := func(l listenerSummary) bool { return slices.Contains(l.protocol.RouteKinds(), j.Ref.Kind) }
 
@@ -169,7 +170,6 @@ func (j *resolveJob) findAcceptingListeners(status *model.RouteParent, parent *r
 	var reasons []string
 	var namespaceRefused bool
 	for _, l := range parent.listeners {
-		// Skip the listeners that the parentRef does not select by sectionName and port.
 		if (ref.Section != "" && ref.Section != l.ref.Name) || (ref.Port != 0 && ref.Port != l.port) {
 			continue
 		}

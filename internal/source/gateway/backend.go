@@ -13,9 +13,9 @@ import (
 // backendResolver resolves the backendRefs of one route.
 type backendResolver struct {
 	*resolveJob
-	proxyDialsBackends bool              // the proxy opens its own connections to the backends, so BackendTLSPolicies apply
+	proxyDialsBackends bool              // false for TCP, UDP and TLS passthrough, which ignore BackendTLSPolicies
 	unresolvedRefs     problems          // reported in the route's ResolvedRefs condition
-	dependencyGroups   []model.ObjectRef // dependency groups that the route belongs to
+	dependencyGroups   []model.ObjectRef // groups that the route must be added to in the Graph
 }
 
 // lookupService returns a Service, or nil if it does not exist, and records the dependency on it.
@@ -24,8 +24,8 @@ func (j *resolveJob) lookupService(name model.ServiceName) *model.Service {
 	return j.Service(name)
 }
 
-// resolveRules returns a copy of the rules in which every backend has an Upstream or a Problem. Backends, auth servers
-// and mirrors are all copied first, because the input belongs to the stored route.
+// resolveRules returns a copy of the rules in which every backend has an Upstream or a Problem. The copy is deep, so
+// that the route stored in the Graph stays unchanged.
 func (b *backendResolver) resolveRules(rules []model.RouteRule) []model.RouteRule {
 	rules = slices.Clone(rules)
 	for i := range rules {
@@ -127,13 +127,13 @@ func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model
 	portUsesHTTP2 := slices.Contains([]string{"kubernetes.io/h2c", "h2c", "http2", "grpc"}, appProtocol)
 	isHTTP2 := b.Ref.Kind == model.KindGRPCRoute || (isHTTP && portUsesHTTP2)
 	if isHTTP2 {
-		upstream.Protocol = model.GRPC // this value stands for any HTTP/2 without TLS
+		upstream.Protocol = model.GRPC // model.GRPC means any cleartext HTTP/2, not only gRPC
 	}
 
 	policy := b.findTLSPolicy(backend.Service, port.Name)
 	switch {
 	case policy != nil && policy.problem != "":
-		// The problem is not returned, because the status of the policy reports it.
+		// Fail the backend, but leave the route's status alone. The BackendTLSPolicy's own status reports the problem.
 		backend.Problem = new(model.BackendInvalid.Findingf("%s", policy.problem))
 	case policy != nil:
 		upstream.Protocol = model.HTTPS
@@ -154,7 +154,8 @@ func (b *backendResolver) chooseProtocol(backend *model.RouteBackend, port model
 func (b *backendResolver) findTLSPolicy(service model.ServiceName, portName string) *backendTLS {
 	policies := b.groupMembersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: service})
 
-	// Add the route to the Service's group of TLS routes. The policies find their ancestor Gateways through that group.
+	// Record that this route uses the Service. Each BackendTLSPolicy needs that to list the route's Gateways in its
+	// status.
 	routes := model.ObjectRef{Kind: groupBackendTLSRoutes, ObjectName: service}
 	if len(policies) > 0 && !slices.Contains(b.dependencyGroups, routes) {
 		b.dependencyGroups = append(b.dependencyGroups, routes)

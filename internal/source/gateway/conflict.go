@@ -36,16 +36,18 @@ type listenerClaims struct {
 	byHost map[hostKey]*listener
 }
 
-// markConflicts marks the listeners whose traffic cannot be told apart. Each list holds the listeners of one Gateway or
-// ListenerSet. Within a list, all conflicting listeners lose. Between lists, the earlier list wins, even while its
-// listener lacks a certificate, so that nobody can take over the hostname in the meantime.
+// markConflicts marks the listeners that conflict in port, protocol or hostname. Each list holds the listeners of one
+// Gateway or ListenerSet.
+//
+// If two listeners in the same list conflict, both are marked. Across lists, only the listener in the later list is.
+// That holds even if the earlier listener has no certificate yet, so that nobody can steal its hostname.
 func markConflicts(lists []*listenerList) {
 	claims := listenerClaims{byPort: map[portKey]*listener{}, byHost: map[hostKey]*listener{}}
 	for _, list := range lists {
 		// Check against the earlier lists.
 		var candidates []*listener
 		for _, l := range list.items {
-			if l.Protocol.RouteKinds() == nil { // an unsupported protocol claims nothing
+			if l.Protocol.RouteKinds() == nil { // a listener with an unsupported protocol conflicts with nothing
 				continue
 			}
 			portOwner := claims.byPort[l.portKey()]
@@ -56,8 +58,8 @@ func markConflicts(lists []*listenerList) {
 			}
 		}
 
-		// Check within this list, and claim the ports and hostnames against later lists. Comparing all pairs is fine, because
-		// a list has at most 64 listeners.
+		// Check the listeners of this list against each other, and reserve their ports and hostnames. Comparing all pairs is
+		// cheap, because a list has at most 64 listeners.
 		for _, l := range candidates {
 			for _, other := range candidates {
 				l.conflict = cmp.Or(l.conflict, conflictBetween(l, other))
@@ -93,8 +95,8 @@ func conflictBetween(l, other *listener) *problem {
 	return nil
 }
 
-// markOverlaps finds the listeners on l's port whose wildcard or empty hostname also matches l's hostname. It marks
-// both sides as overlapping. It does nothing unless l uses TLS.
+// markOverlaps checks whether a less specific listener on the same port, such as *.example.com, also matches the
+// hostname of the TLS listener l. If so, it sets overlappingHost on both listeners.
 func (c listenerClaims) markOverlaps(l *listener) {
 	if !l.usesTLS() || l.conflict != nil || l.Hostname == "" {
 		return
@@ -111,7 +113,7 @@ func (c listenerClaims) markOverlaps(l *listener) {
 
 		other := c.byHost[hostKey{l.portKey(), wildcard}]
 		if other != nil && other.conflict == nil {
-			// Each side remembers only its first overlap. The empty hostname is shown as "every name".
+			// A listener keeps only the first overlapping hostname that is found.
 			l.overlappingHost = cmp.Or(l.overlappingHost, wildcard, "every name")
 			other.overlappingHost = cmp.Or(other.overlappingHost, l.Hostname)
 		}

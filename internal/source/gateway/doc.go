@@ -2,22 +2,22 @@
 // ReferenceGrants and conflicts, and computes status conditions. The route table, the status writer and explain all
 // use this one result.
 //
-// There are two steps, and neither does any I/O. Convert parses a single object. Graph then joins the objects, which
-// means that it resolves the references between them. It records the dependencies of each join, so that a change
-// recomputes only the affected objects.
+// There are two steps, and neither does any I/O. Convert parses a single object. Graph then resolves each object: it
+// follows the references to other objects, and computes the status. Graph records what each object depends on, so that
+// a change recomputes only the affected objects.
 //
 // The files, in reading order:
 //
 //	object.go     lists the kinds and converts an object; status.go reads its status
 //	rule.go       reads the rules of routes, with match.go and filter.go
-//	graph.go      tracks dependencies and joins stale objects again
+//	graph.go      tracks dependencies and resolves stale objects again
 //	reference.go  looks up ReferenceGrants, certificates and CAs
-//	gateway.go    joins GatewayClasses, Gateways and ListenerSets
+//	gateway.go    resolves GatewayClasses, Gateways and ListenerSets
 //	parameters.go resolves parametersRef, and limits the keys that a tenant may set
 //	listener.go   validates a listener; conflict.go finds conflicts between listeners
 //	port.go       computes the ports of a Gateway
 //	attach.go     attaches a route to its parents
 //	backend.go    resolves the backends of a route
-//	policy.go     joins BackendTLSPolicies
+//	policy.go     resolves BackendTLSPolicies
 //	protection.go fails closed on access restrictions that minato cannot enforce (thirdparty.go, annotation.go)
 package gateway

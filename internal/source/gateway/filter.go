@@ -12,7 +12,6 @@ import (
 	"minato/internal/model"
 )
 
-// toHTTPFilters converts GRPCRoute filters to the equivalent HTTPRoute filters.
 func toHTTPFilters(api []v1.GRPCRouteFilter) []v1.HTTPRouteFilter {
 	var filters []v1.HTTPRouteFilter
 	for _, f := range api {
@@ -40,7 +39,7 @@ func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, policy *model.RoutePo
 		case f.Type == v1.HTTPRouteFilterExtensionRef && f.ExtensionRef != nil:
 			kind := qualifiedKind(string(f.ExtensionRef.Group), string(f.ExtensionRef.Kind))
 			r.failRule(problemf(v1.RouteReasonInvalidKind, "minato does not have the filter %s %s", kind, f.ExtensionRef.Name))
-		case seen[f.Type]: // only the two filter types above may be repeated
+		case seen[f.Type]: // only RequestMirror and ExtensionRef may appear twice
 			r.failRule(problemf(v1.RouteReasonIncompatibleFilters, "the filter %s appears twice", f.Type))
 		case f.Type == v1.HTTPRouteFilterRequestHeaderModifier && f.RequestHeaderModifier != nil:
 			policy.RequestHeaders = r.readHeaderFilter(f.RequestHeaderModifier)
@@ -73,7 +72,6 @@ func (r *ruleReader) readFilters(api []v1.HTTPRouteFilter, policy *model.RoutePo
 	return mirrors
 }
 
-// mayRequireAuth reports whether any of the filters could require clients to authenticate.
 func mayRequireAuth(api []v1.HTTPRouteFilter) bool {
 	return slices.ContainsFunc(api, func(f v1.HTTPRouteFilter) bool {
 		return f.Type == v1.HTTPRouteFilterExtensionRef || f.Type == v1.HTTPRouteFilterExternalAuth
@@ -83,7 +81,6 @@ func mayRequireAuth(api []v1.HTTPRouteFilter) bool {
 // extractHostHeader moves a change of the Host header from policy.RequestHeaders to policy.Host, because Host is not
 // an ordinary header. If policy.Host is already set, it keeps its value.
 func (r *ruleReader) extractHostHeader(policy *model.RoutePolicy) {
-	// The callback returns true for every change of Host, which removes it from the list.
 	policy.RequestHeaders = slices.DeleteFunc(policy.RequestHeaders, func(h model.Header) bool {
 		switch {
 		case !strings.EqualFold(h.Name, "Host"):
@@ -224,7 +221,8 @@ func (r *ruleReader) readExternalAuth(api *v1.HTTPExternalAuthFilter, afterHeade
 		httpConfig.Path = "/" + httpConfig.Path
 	}
 
-	// The prefix keeps a trailing slash, as in Envoy. Authelia treats everything after the prefix as the client's path.
+	// Keep a trailing slash in Prefix, as Envoy does. The auth server Authelia reads the client's path from whatever
+	// follows the prefix.
 	filter := &model.AuthFilter{
 		Prefix:            httpConfig.Path,
 		AfterHeaderFilter: afterHeaderFilter,

@@ -25,7 +25,6 @@ func (j *resolveJob) commitClass(exists bool) {
 			Controller: string(j.class.ControllerName),
 			InUse:      len(j.graph.groupMembers[gateways]) > 0,
 		}
-		// j.Class, if set, restricts this process to a single one of minato's classes.
 		class.Served = class.Controller == model.GatewayController && (j.Class == "" || j.Class == j.Ref.Name)
 		if class.Served {
 			class.Conditions = j.classConditions()
@@ -44,11 +43,12 @@ func (j *resolveJob) commitClass(exists bool) {
 type routeParent struct {
 	gateway        model.ObjectName
 	unservedReason string // empty if this process serves the parent
-	refusedReason  string // why the Gateway does not allow the ListenerSet, which then has no listeners
+	refusedReason  string // set if the Gateway does not allow this ListenerSet; listeners is then empty
 	listeners      []listenerSummary
 }
 
-// setParent updates the routeParent of a Gateway or ListenerSet, and invalidates its routes if that is a change.
+// setParent stores what routes need to know about a Gateway or ListenerSet. If that has changed, the routes that refer
+// to it are resolved again.
 func (j *resolveJob) setParent(v *vertex, parent *routeParent) {
 	if !reflect.DeepEqual(v.asRouteParent, parent) {
 		v.asRouteParent = parent
@@ -77,7 +77,7 @@ func (j *resolveJob) commitGateway(exists bool) {
 		g = j.resolveGateway()
 		reuseUnchangedListeners(g, j.snapshot.Gateway(name))
 	} else {
-		// Leave all groups, and detach the routes of the Gateway and of its ListenerSets.
+		// The Gateway is gone. Remove it from its dependency groups, and detach all routes from it and its ListenerSets.
 		j.graph.setGroups(j.vertex)
 		j.setParent(j.vertex, nil)
 		for set := range listenerSets {
@@ -128,7 +128,8 @@ func (j *resolveJob) resolveGateway() *model.Gateway {
 		g.Served = class.Served
 	}
 
-	// If the Gateway is not served, only record the reason for the routes that name it or one of its ListenerSets.
+	// If minato does not serve the Gateway, just record why. Routes that refer to the Gateway, or to one of its
+	// ListenerSets, show that reason.
 	g.Served = g.Served || j.TakeOverAll
 	if !g.Served {
 		for _, v := range append(listenerSets, j.vertex) {
@@ -138,7 +139,7 @@ func (j *resolveJob) resolveGateway() *model.Gateway {
 		return g
 	}
 
-	// With TakeOverAll, the Gateways of other controllers are joined too, but with fewer checks.
+	// With TakeOverAll, minato also analyzes the Gateways of other controllers, but checks them less strictly.
 	j.isForOtherController = j.TakeOverAll && !isMinatoGateway(g)
 	refusal := j.readGatewaySettings(g, class)
 	gatewayListeners := j.resolveListeners(g, listenerSets, refusal)
@@ -197,7 +198,6 @@ func isMinatoGateway(g *model.Gateway) bool {
 	return g.Controller == model.GatewayController || (g.Controller == "" && g.Class == model.DefaultGatewayClass)
 }
 
-// unservedReason explains to the user why this process does not serve a Gateway.
 func unservedReason(g *model.Gateway) string {
 	switch g.Controller {
 	case "":
@@ -208,8 +208,8 @@ func unservedReason(g *model.Gateway) string {
 	return fmt.Sprintf("%s has the class %s, which belongs to %s", g.Ref, g.Class, g.Controller)
 }
 
-// readGatewaySettings fills in the infrastructure, source ranges, addresses and parameters of g. It returns the reason why
-// the whole Gateway is not accepted, or nil.
+// readGatewaySettings fills in the infrastructure, source ranges, addresses and parameters of g. It returns the reason
+// why the whole Gateway is not accepted, or nil.
 func (j *resolveJob) readGatewaySettings(g *model.Gateway, class *model.GatewayClass) *problem {
 	infrastructure := ptr.Deref(j.gateway.Infrastructure, v1.GatewayInfrastructure{})
 	g.Labels = toStringMap(infrastructure.Labels)
@@ -226,7 +226,7 @@ func (j *resolveJob) readGatewaySettings(g *model.Gateway, class *model.GatewayC
 		switch {
 		case addrType == string(v1.IPAddressType) && err == nil:
 			g.Addresses = append(g.Addresses, addr.Unmap())
-		// An IP address without a value is allowed, and is skipped.
+		// The API allows an entry of type IPAddress with an empty value. Any other entry is unsupported.
 		case addrType != string(v1.IPAddressType) || api.Value != "":
 			refusals.add(problemf(v1.GatewayReasonUnsupportedAddress,
 				"address %q of type %s is not supported; give an IP address, or none", api.Value, addrType))
@@ -262,8 +262,8 @@ func toStringMap[K, V ~string](api map[K]V) map[string]string {
 	return out
 }
 
-// readListenerSets returns the listeners of each ListenerSet. A set that the Gateway's allowedListeners does not allow
-// gets an empty list with a refusedReason.
+// readListenerSets returns the listeners of each ListenerSet. If the Gateway's allowedListeners excludes a ListenerSet,
+// its list is empty and has a refusedReason.
 func (j *resolveJob) readListenerSets(sets []*vertex) []*listenerList {
 	allowed := namespaceFilter{from: v1.NamespacesFromNone, ownNamespace: j.Ref.Namespace}
 	if api := j.gateway.AllowedListeners; api != nil && api.Namespaces != nil {
@@ -291,8 +291,8 @@ func (j *resolveJob) readListenerSets(sets []*vertex) []*listenerList {
 	return lists
 }
 
-// gatewayConditions returns the status conditions of the Gateway. It also sets g.ClientCertificate, because the result
-// of that lookup is part of ResolvedRefs.
+// gatewayConditions returns the status conditions of the Gateway. It also looks up and sets g.ClientCertificate,
+// because the ResolvedRefs condition must report a failed lookup.
 func (j *resolveJob) gatewayConditions(g *model.Gateway, listeners *listenerList, refusal *problem) model.Conditions {
 	ignored := j.ignoredGatewaySettings(g, listeners)
 	accepted := j.acceptedCondition(ignored...)

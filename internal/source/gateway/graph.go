@@ -13,14 +13,15 @@ import (
 	"minato/internal/sys/guard"
 )
 
-// Kinds outside the Gateway API that joins depend on. The caller must report their changes to Graph.Invalidate.
+// Gateway API objects can depend on objects of these other kinds. The caller must call Graph.Invalidate when one
+// changes.
 const (
 	KindService     = "Service"
 	KindEndpoints   = "Endpoints" // all EndpointSlices of a Service
 	KindSecret      = "Secret"
 	KindConfigMap   = "ConfigMap"
 	KindNamespace   = "Namespace"
-	KindUDPServices = "Streams" // all ports of udp-services; the reference has no name
+	KindUDPServices = "Streams" // the udp-services entries as a whole; use an ObjectRef without a name
 )
 
 // Cluster lets a Graph look up objects outside the Gateway API, and selects the GatewayClasses to serve.
@@ -34,7 +35,7 @@ type Cluster struct {
 	NamespaceLabels  func(namespace string) map[string]string
 	// Parameters returns the ConfigMap of a parametersRef. loaded is false while it is still being fetched.
 	Parameters func(configMap model.ObjectName) (_ nginx.ParameterMap, loaded bool)
-	// HasUDPStream reports whether udp-services uses the port. The proxy pods listen on that same port number.
+	// HasUDPStream reports whether an entry of the udp-services ConfigMap occupies this UDP port on the proxy pods.
 	HasUDPStream func(udpPort uint16) bool
 
 	// Class restricts the Graph to one of minato's GatewayClasses. If it is empty, all of them are served.
@@ -44,13 +45,13 @@ type Cluster struct {
 	TakeOverAll bool
 }
 
-// Graph joins Gateway API objects and tracks the dependencies between them. Create one with NewGraph.
+// Graph resolves the references between Gateway API objects, and tracks their dependencies. Create one with NewGraph.
 type Graph struct {
 	objects         map[model.ObjectRef]*vertex
-	dependents      multimap[model.ObjectRef, *vertex] // keyed by the object or group, which need not exist
+	dependents      multimap[model.ObjectRef, *vertex] // who depends on each object or group, even a missing one
 	groupMembers    multimap[model.ObjectRef, *vertex]
 	staleByPhase    [numPhases]map[*vertex]struct{}
-	unreadableKinds []string // see SetUnreadableKinds
+	unreadableKinds []string // third-party policy kinds that RBAC does not let minato read
 	interned        internedRouteValues
 
 	changedStatuses   map[model.ObjectRef]*model.ReportedStatus // since the last Commit; nil means deleted
@@ -58,19 +59,20 @@ type Graph struct {
 	panics            map[*vertex]*guard.PanicError
 }
 
-// vertex is an object in the Graph, together with the results of its last join.
+// vertex is an object in the Graph, together with the results of resolving it.
 type vertex struct {
 	*Object
 	deleted      bool
-	dependencies []model.ObjectRef // objects and groups that the last join has read
+	dependencies []model.ObjectRef // objects and groups that were read while resolving this object
 	groups       []model.ObjectRef // groups that this object is a member of
 
 	asRouteParent *routeParent // set for a Gateway or ListenerSet
 	tlsSettings   *backendTLS  // set for a BackendTLSPolicy
 }
 
-// A group is a named set of objects. A join that depends on a group is repeated when a member is added or removed, so
-// it can depend on objects that do not exist yet. A group is identified by an ObjectRef with one of these kinds.
+// A group is a named set of objects, such as "the ListenerSets of Gateway X". An object that depends on a group is
+// resolved again when a member is added or removed. That lets it react to objects that do not exist yet. A group is
+// identified by an ObjectRef with one of these kinds.
 const (
 	groupGrants           = "ReferenceGrants in"     // one group per namespace
 	groupGateways         = "Gateways of"            // one group per GatewayClass
@@ -80,16 +82,17 @@ const (
 	groupBackendTLSRoutes = "routes with TLS to"     // one group per Service that has BackendTLSPolicies
 	groupPortClaims       = "Gateways with the port" // one group per target port
 
-	// groupThirdPartyPrefix, followed by a kind, holds the third-party policies that target an object by name.
+	// groupThirdPartyPrefix plus a kind, such as "Gateway", names the group of third-party policies that target one object
+	// of that kind by name.
 	groupThirdPartyPrefix = "policies of vendors for a "
 	// groupSelectorPolicies holds the third-party policies with label selectors in a namespace. It also holds the
 	// ReferenceGrants that may admit such policies from other namespaces.
 	groupSelectorPolicies = "selectors of vendors in"
-	// groupUnreadableKinds has no members. SetUnreadableKinds invalidates it.
+	// groupUnreadableKinds has no members. Gateways depend on it, so that SetUnreadableKinds can refresh their status.
 	groupUnreadableKinds = "unread kinds"
 )
 
-// Objects are joined in the order of these phases, because later phases depend on earlier ones.
+// Objects are resolved in the order of these phases, because later phases depend on earlier ones.
 const (
 	phaseClasses = iota
 	phaseGateways
@@ -117,8 +120,8 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 		obj.reportedStatus = g.interned.statuses.intern(obj.reportedStatus)
 		obj.route.parents = g.interned.parentRefs.intern(obj.route.parents)
 		if g.objects[ref] != nil {
-			// Give an updated route a status pointer of its own. The status writer detects changes by pointer, and would
-			// otherwise miss that somebody has restored an old status.
+			// An updated route needs a new status pointer, because the status writer detects changes by comparing pointers. With
+			// an interned pointer, the writer would not notice that somebody has restored an old status.
 			obj.reportedStatus = new(*obj.reportedStatus)
 		}
 	}
@@ -127,12 +130,12 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	switch {
 	case obj == nil && v == nil:
 		return
-	// Deleted: the vertex is only marked here, because its join must still remove it from the snapshot.
+	// The object was deleted. Keep its vertex for now, so that the next Commit can remove the object from the snapshot.
 	case obj == nil:
 		g.changedStatuses[ref] = nil
 		v.deleted = true
 		g.setGroups(v)
-	// Only the status has changed, so nothing needs to be joined again.
+	// Only the status has changed, so nothing needs to be resolved again.
 	case v != nil && !v.deleted && sameSpec(v.Object, obj):
 		obj.spec = v.spec // keep only one copy in memory
 		g.changedStatuses[ref] = obj.reportedStatus
@@ -152,8 +155,8 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 		}
 	}
 
-	// ListenerSets, ReferenceGrants and third-party policies have no join of their own. Only their dependents are joined
-	// again.
+	// ListenerSets, ReferenceGrants and third-party policies are not resolved themselves. Only the objects that depend on
+	// them are.
 	if v.listenerSet != nil || v.grant != nil || v.thirdParty != nil {
 		v.asRouteParent = nil // a ListenerSet may refer to another Gateway now
 		g.Invalidate(ref)
@@ -165,14 +168,15 @@ func (g *Graph) Set(ref model.ObjectRef, obj *Object) {
 	g.markStale(v)
 }
 
-// groupsFromSpec returns the dependency groups that follow from the spec alone. A nil result means that the object's join
-// computes its groups. An empty result means that the object belongs to no group.
+// groupsFromSpec returns the dependency groups that an object belongs to because of its spec. It returns nil for kinds
+// whose groups are known only after resolving, such as routes. An empty, non-nil result means no groups.
 func (s *spec) groupsFromSpec() []model.ObjectRef {
 	var groups []model.ObjectRef
 	switch {
 	case s.grant != nil:
 		groups = append(groups, newObjectRef(groupGrants, "", s.Ref.Namespace))
-		// A grant for another API group may admit third-party policies from other namespaces.
+		// A ReferenceGrant for a kind outside the Gateway API may let a third-party policy in another namespace select
+		// objects in this one.
 		isThirdParty := func(from v1.ReferenceGrantFrom) bool { return from.Group != model.GatewayGroup }
 		if slices.ContainsFunc(s.grant.From, isThirdParty) {
 			groups = append(groups, newObjectRef(groupSelectorPolicies, "", s.Ref.Namespace))
@@ -194,20 +198,20 @@ func newObjectRef(kind, namespace, name string) model.ObjectRef {
 	return model.ObjectRef{Kind: kind, ObjectName: model.ObjectName{Namespace: namespace, Name: name}}
 }
 
-// Invalidate records that an object was added, changed or deleted. The next Commit joins its dependents again.
+// Invalidate records that an object was added, changed or deleted. The next Commit resolves its dependents again.
 func (g *Graph) Invalidate(ref model.ObjectRef) {
 	for v := range g.dependents[ref] {
 		g.markStale(v)
 	}
 
-	// If ref is a group of third-party policies, their target must be joined again too. The target is derived from the
-	// group's name. Otherwise thousands of objects would each have to record a dependency on a mostly empty group.
+	// If ref is the group of third-party policies for some object, resolve that object again too. The group's name
+	// identifies the object, which saves thousands of routes from each recording a dependency on a mostly empty group.
 	targetKind, ok := strings.CutPrefix(ref.Kind, groupThirdPartyPrefix)
 	if !ok {
 		return
 	}
 	target := model.ObjectRef{Kind: targetKind, ObjectName: ref.ObjectName}
-	if targetKind == KindService { // Services are not vertices, so invalidate the objects that use the Service
+	if targetKind == KindService { // the Graph does not store Services, so invalidate the Service's dependents
 		g.Invalidate(target)
 	} else if v := g.objects[target]; v != nil && (v.route != nil || v.gateway != nil) {
 		g.markStale(v)
@@ -220,7 +224,6 @@ func (g *Graph) invalidateAll(refs []model.ObjectRef) {
 	}
 }
 
-// markStale queues v to be joined in the next Commit.
 func (g *Graph) markStale(v *vertex) {
 	phase := phaseRoutes
 	switch {
@@ -255,7 +258,7 @@ func (g *Graph) setGroups(v *vertex, groups ...model.ObjectRef) {
 	v.groups = groups
 }
 
-// Commit joins all stale objects, and updates out with the results that have changed.
+// Commit resolves all stale objects, and updates out with the results that have changed.
 func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	for phase := 0; phase < numPhases; phase++ {
 		stale := g.staleByPhase[phase]
@@ -268,8 +271,8 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 			g.resolveObject(&resolveJob{Cluster: c, graph: g, vertex: v, snapshot: out})
 		}
 
-		// Start over, because a join can invalidate an earlier phase. Routes determine the TCP and UDP backends of
-		// Gateways, and the ancestors of policies.
+		// Restart at the first phase, because resolving an object can make objects of an earlier phase stale. For example, a
+		// changed TCPRoute changes the backends of its Gateway.
 		phase = -1
 	}
 
@@ -293,11 +296,10 @@ func (g *Graph) Commit(c Cluster, out *model.GatewayAPI) {
 	}
 }
 
-// resolveObject joins one object and replaces its recorded dependencies. If the join panics, the object is removed from
-// the snapshot. Keeping its last version would be unsafe, because that may rely on a revoked ReferenceGrant.
+// resolveObject resolves one object and replaces its recorded dependencies. If that panics, the object is removed from
+// the snapshot. Keeping the last version would be unsafe, because it may rely on a revoked ReferenceGrant.
 func (g *Graph) resolveObject(j *resolveJob) {
 	v := j.vertex
-	// Forget the old dependencies. The join records the current ones through dependOn.
 	for _, ref := range v.dependencies {
 		g.dependents.remove(ref, v)
 		j.markConfigMapUsageChanged(ref)
@@ -308,7 +310,7 @@ func (g *Graph) resolveObject(j *resolveJob) {
 	failure := guard.Run(func() { j.run(!v.deleted) })
 	if failure != nil {
 		g.panics[v] = failure
-		j.run(false) // as if the object did not exist
+		j.run(false) // remove the object from the snapshot
 	}
 
 	v.dependencies = g.interned.dependencies.intern(v.dependencies)
@@ -317,7 +319,7 @@ func (g *Graph) resolveObject(j *resolveJob) {
 	}
 }
 
-// Failures calls yield for each object whose join has panicked.
+// Failures calls yield for each object that caused a panic while it was resolved.
 func (g *Graph) Failures(yield func(*model.ObjectMeta, *guard.PanicError) bool) {
 	for v, failure := range g.panics {
 		if !yield(&v.spec.ObjectMeta, failure) {
@@ -360,7 +362,7 @@ func (m multimap[K, V]) remove(key K, v V) {
 	}
 }
 
-// resolveJob holds the state for resolving the references of one stale object. Other objects must be read through methods
+// resolveJob holds the state for resolving the references of one stale object. Read other objects only through methods
 // that record the dependency, such as lookupObject and groupMembersByAge.
 type resolveJob struct {
 	Cluster
@@ -387,7 +389,7 @@ func (j *resolveJob) run(exists bool) {
 	}
 }
 
-// dependOn records that the object must be joined again when the given object or group changes.
+// dependOn records that the object must be resolved again when the given object or group changes.
 func (j *resolveJob) dependOn(ref model.ObjectRef) {
 	if j.graph.dependents.add(ref, j.vertex) {
 		j.dependencies = append(j.dependencies, ref)

@@ -29,7 +29,7 @@ type listener struct {
 	refusal                     *problem // why the listener is not accepted
 	conflict                    *problem
 	unresolvedRefs              problems
-	lacksCertificateOrRouteKind bool   // the listener has no usable certificate, or allows no route kind
+	lacksCertificateOrRouteKind bool
 	overlappingHost             string // hostname of another TLS listener that matches some of the same names
 }
 
@@ -61,7 +61,6 @@ func (j *resolveJob) readListeners(owner *vertex, api []v1.Listener) *listenerLi
 	return list
 }
 
-// readAllowedRoutes sets the namespaces and kinds of the routes that may attach to the listener.
 func (l *listener) readAllowedRoutes(api v1.AllowedRoutes) {
 	l.routeNamespaces = namespaceFilter{from: v1.NamespacesFromSame, ownNamespace: l.Ref.Owner.Namespace}
 	if api.Namespaces != nil {
@@ -111,8 +110,8 @@ func (j *resolveJob) readTLS(l *listener, api v1.ListenerTLSConfig) {
 		return
 	}
 
-	// usable means that the listener has a valid certificate. A Gateway of another controller needs no certificateRefs,
-	// because that controller may get its certificates from elsewhere.
+	// usable becomes true if the listener has a valid certificate. Another controller may get its certificates from
+	// elsewhere, so its Gateways need no certificateRefs.
 	usable := j.isForOtherController && len(api.CertificateRefs) == 0
 	if len(api.CertificateRefs) == 0 && !usable {
 		l.unresolvedRefs.add(problemf(invalidReason, "it needs a certificate; name a Secret in tls.certificateRefs"))
@@ -189,8 +188,8 @@ func (ls *listenerList) setConditions(gatewayRefusal *problem) {
 		}
 
 		l.Conditions = model.Conditions{accepted, owner.resolvedRefsCondition(l.unresolvedRefs), conflicted}
-		// incomplete has two causes. If the listener allows some route kind, the cause is a missing certificate.
-		l.MissingCertificate = l.lacksCertificateOrRouteKind && len(l.RouteKinds) > 0 && gatewayRefusal == nil && refusal == nil
+		lacksCertificate := l.lacksCertificateOrRouteKind && len(l.RouteKinds) > 0
+		l.MissingCertificate = lacksCertificate && gatewayRefusal == nil && refusal == nil
 
 		message := l.invalidReason()
 		if message == "" && gatewayRefusal != nil {

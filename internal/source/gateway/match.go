@@ -33,7 +33,7 @@ func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatc
 	matchType := stringOr(path.Type, matchPrefix)
 	switch matchType {
 	case matchExact, matchPrefix:
-		if matchType == matchExact { // the zero Type already means a prefix
+		if matchType == matchExact {
 			match.Type = model.PathExact
 		}
 		ok = r.checkPath(match.Path)
@@ -48,7 +48,7 @@ func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatc
 		r.failUnsupported("a path cannot be matched by the type %s", matchType)
 	}
 
-	// Read the other conditions even if one is invalid, because widenMatch keeps the valid ones.
+	// Read all header and query conditions, even after an invalid one. addMatch may still use the valid ones.
 	for _, header := range api.Headers {
 		name := strings.ToLower(string(header.Name))
 		valid := r.addValueMatch(&match.Headers, name, header.Value, stringOr(header.Type, matchExact))
@@ -62,9 +62,9 @@ func (r *ruleReader) readHTTPMatch(api v1.HTTPRouteMatch) (match model.RouteMatc
 	return match, ok
 }
 
-// widenMatch makes an invalid match select at least the requests that it was meant for. It replaces an invalid path
-// regex by its literal prefix; the caller has already left out invalid header and query conditions. It reports whether
-// the result is usable.
+// widenMatch changes an invalid match so that it selects at least the requests that the user intended. If the path
+// regex is invalid, only its literal prefix is matched: "/admin/(" becomes "^/admin/". The caller has already dropped
+// invalid header and query conditions. widenMatch reports whether the result is usable.
 func widenMatch(match *model.RouteMatch) bool {
 	if match.Type != model.PathRegex || match.Regexp != nil {
 		return true
@@ -75,7 +75,6 @@ func widenMatch(match *model.RouteMatch) bool {
 		prefix = ""
 	}
 
-	// Cut the expression at its first special character.
 	if end := strings.IndexAny(prefix, `\.+*?()|[]{}^$`); end >= 0 {
 		if strings.Contains("*?{", prefix[end:end+1]) { // a quantifier can make the previous character optional
 			end = max(0, end-1)
@@ -97,8 +96,8 @@ func (r *ruleReader) checkPath(path string) bool {
 	return valid
 }
 
-// ambiguousPathPattern matches backslashes, control characters and dot segments, whether escaped or not. Backends disagree on
-// the meaning of such paths.
+// ambiguousPathPattern matches backslashes, control characters and dot segments, whether escaped or not. Backends
+// disagree on the meaning of such paths.
 var ambiguousPathPattern = regexp.MustCompile(
 	`(?i)[\\\x00-\x1f\x7f]|%5c|%[01][0-9a-f]|%7f|(/|%2f)(\.|%2e){1,2}($|/|%2f|;|%3b)`)
 
@@ -108,7 +107,7 @@ func (r *ruleReader) readGRPCMatch(api v1.GRPCRouteMatch) (match model.RouteMatc
 	methodMatch := ptr.Deref(api.Method, v1.GRPCMethodMatch{})
 	service := stringOr(methodMatch.Service, "")
 	method := stringOr(methodMatch.Method, "")
-	// Start with a prefix match on the service. It stays as it is if no method is given.
+	// Without a method, the match is the path prefix "/SERVICE". The cases below refine that.
 	match = model.RouteMatch{Path: "/" + service, ServiceLength: len(service), MethodLength: len(method)}
 
 	matchType := stringOr(methodMatch.Type, matchExact)
@@ -119,7 +118,7 @@ func (r *ruleReader) readGRPCMatch(api v1.GRPCRouteMatch) (match model.RouteMatc
 	case matchType != matchExact:
 		r.failUnsupported("a method cannot be matched by the type %s", matchType)
 		return match, false
-	case method != "" && service == "": // this method of any service
+	case method != "" && service == "": // match the method in any service
 		match.Type = model.PathRegex
 		match.Path = "/[^/]+/" + regexp.QuoteMeta(method)
 	case method != "":
@@ -179,7 +178,7 @@ func (r *ruleReader) addValueMatch(matches *[]model.ValueMatch, name, value, kin
 // compileRegex compiles an RE2 expression that must match the whole value, as in Envoy. On an error it fails the rule
 // and returns nil. name is the header or query parameter being matched, or empty for a path.
 func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
-	// The size limit applies to all expressions of the route together. Once it is exceeded, stop adding.
+	// The size limit applies to the sum of all regular expressions in the route.
 	if r.regexSize <= regexsize.Max {
 		r.regexSize += regexsize.Estimate(expression)
 	}
@@ -188,7 +187,7 @@ func (r *ruleReader) compileRegex(name, expression string) *regexp.Regexp {
 		return nil
 	}
 
-	// Compile the bare expression first, because "a)|(b" would become valid in parentheses.
+	// Validate the expression before wrapping it in parentheses, which would make the invalid "a)|(b" valid.
 	compiled, err := regexp.Compile(expression)
 	if err == nil {
 		compiled, err = regexp.Compile("^(?:" + expression + ")$")

@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// newerAPIFields holds the fields of Gateway API 1.7 that restrict access. A cluster may have those CRDs, although the Go
-// types that this package uses lack the fields.
+// newerAPIFields holds the fields of Gateway API 1.7 that restrict access. A cluster may have the 1.7 CRDs, although
+// the Go types that this package uses lack these fields.
 type newerAPIFields struct {
 	Spec struct {
 		Addresses []struct {
@@ -22,9 +22,9 @@ type newerAPIFields struct {
 	} `json:"spec"`
 }
 
-// newerFieldRestrictions describes the newerAPIFields that a Gateway or ListenerSet uses, in the format of
-// restrictions.descriptionsBySection. Every listener filter counts as a restriction, because the only filter types are
-// authentication and extensions. So does every routability other than the default.
+// newerFieldRestrictions describes the Gateway API 1.7 fields that restrict access to a Gateway or ListenerSet. The
+// result is keyed by listener name, or by "" for the whole object. Any routability other than the default counts. So
+// does any listener filter, because the only filter types are authentication and extensions.
 func newerFieldRestrictions(u *unstructured.Unstructured) map[string][]string {
 	var fields newerAPIFields
 	var result restrictions

@@ -65,15 +65,15 @@ type Object struct {
 	reportedStatus *model.ReportedStatus // nil for ReferenceGrants and third-party policies
 }
 
-// spec holds an object without its status. Exactly one of the pointers from class to thirdParty is set.
+// spec holds an object without its status. Exactly one field of the last group is set, depending on the object's kind.
 type spec struct {
 	model.ObjectMeta
-	// UnknownFields is an error text that names the fields that Gateway API 1.6 does not have. It is empty if there are
+	// UnknownFields is an error message that lists the spec fields unknown to Gateway API 1.6. It is empty if there are
 	// none.
 	UnknownFields        string
-	labels               string              // in selector syntax, so that they can be interned
+	labels               string              // as "a=b,c=d", so that objects can share one string
 	annotations          *parsedAnnotations  // nil if no annotation is relevant
-	newerAPIRestrictions map[string][]string // see newerFieldRestrictions
+	newerAPIRestrictions map[string][]string // Gateway API 1.7 fields that restrict access, by listener
 
 	class       *v1.GatewayClassSpec
 	gateway     *v1.GatewaySpec
@@ -156,7 +156,6 @@ func sameSpec(a, b *Object) bool {
 	return a != nil && b != nil && reflect.DeepEqual(a.spec, b.spec)
 }
 
-// stringOr returns the value of an optional field, or fallback if the field is not set.
 func stringOr[T ~string](field *T, fallback string) string {
 	if field == nil {
 		return fallback
@@ -190,7 +189,6 @@ func (s *spec) acceptedCondition(ignored ...string) model.Condition {
 	return s.newCondition(model.Accepted, true, model.Accepted, message)
 }
 
-// formatIgnoredSettings formats the ignored settings for the end of a condition message. It returns "" if there are none.
 func formatIgnoredSettings(ignored []string) string {
 	if len(ignored) == 0 {
 		return ""
@@ -198,7 +196,6 @@ func formatIgnoredSettings(ignored []string) string {
 	return "; without effect: " + strings.Join(ignored, "; ")
 }
 
-// resolvedRefsCondition returns the ResolvedRefs condition, which is true if there are no unresolved references.
 func (s *spec) resolvedRefsCondition(unresolved problems) model.Condition {
 	if len(unresolved) == 0 {
 		return s.newCondition(model.ResolvedRefs, true, model.ResolvedRefs, "all references are valid")

@@ -16,12 +16,12 @@ import (
 type parameterSources struct {
 	configMaps  []nginx.ParameterMap
 	isLoading   bool     // at least one of the ConfigMaps is still being fetched
-	invalidRefs problems // references that cannot refer to a ConfigMap
+	invalidRefs problems // parametersRefs with a wrong kind or an invalid name
 }
 
 // IsInvalidName reports whether n is not a valid name for a ConfigMap or Secret.
 func IsInvalidName(n model.ObjectName) bool {
-	if n.Name == "" { // the usual case; skip the validation, which would format its error messages
+	if n.Name == "" { // fast path: skip the validation, which would format error messages
 		return true
 	}
 	return len(validation.IsDNS1123Label(n.Namespace)) > 0 || len(validation.IsDNS1123Subdomain(n.Name)) > 0
@@ -103,8 +103,8 @@ func (j *resolveJob) readParameters(g *model.Gateway, ref *v1.LocalParametersRef
 	class := j.lookupObject(newObjectRef(model.KindGatewayClass, "", g.Class))
 	sources := j.classParameters(class)
 
-	// The Gateway's owner is a tenant, and may set fewer keys, unless the Gateway is in the namespace of the class's
-	// ConfigMap. In that case the owner could edit the class's ConfigMap anyway.
+	// Treat the Gateway's owner as a tenant, who may set fewer keys. The exception is a Gateway in the same namespace as
+	// the GatewayClass's ConfigMap, because its owner could edit that ConfigMap anyway.
 	isTenant := len(sources.configMaps) == 0 || sources.configMaps[0].Name.Namespace != j.Ref.Namespace
 	if ref != nil {
 		kind := qualifiedKind(string(ref.Group), string(ref.Kind))
@@ -123,9 +123,9 @@ func (j *resolveJob) readParameters(g *model.Gateway, ref *v1.LocalParametersRef
 		return refusals
 	}
 
-	// The Gateway is running, and the ConfigMap of a new parametersRef is still being fetched. Keep the old parameters, so
-	// that the Gateway does not stop. But once the Gateway is open to other namespaces, the class's trusted proxies
-	// replace those that a tenant has chosen.
+	// The ConfigMap of a new parametersRef is still being fetched. Keep the old parameters, so that the Gateway keeps
+	// serving. One exception: a tenant may not choose the trusted proxies of a Gateway that other namespaces can use, so
+	// those come from the class.
 	classProxies := config.TrustedProxies
 	g.Parameters = old.Parameters
 	if g.Parameters != nil && isTenant && j.allowsOtherNamespaces() {
@@ -135,8 +135,8 @@ func (j *resolveJob) readParameters(g *model.Gateway, ref *v1.LocalParametersRef
 	return sources.invalidRefs
 }
 
-// restrictTenantKeys marks the Gateway's ConfigMap as owned by a tenant. If the Gateway is open to other namespaces,
-// the tenant may not choose the trusted proxies either.
+// restrictTenantKeys marks the Gateway's ConfigMap as owned by a tenant, which limits the keys that it may set. If
+// other namespaces may attach routes to the Gateway, the keys for trusted proxies are ignored too.
 func (j *resolveJob) restrictTenantKeys(configMap *nginx.ParameterMap) {
 	configMap.TenantOwned = true
 	if j.allowsOtherNamespaces() {

@@ -35,13 +35,15 @@ func (s *spec) serviceTargets() (targets []model.PolicyTarget) {
 // commitPolicy writes the BackendTLSPolicy to the snapshot, or removes it.
 func (j *resolveJob) commitPolicy(exists bool) {
 	var policy *model.BackendTLSPolicy
-	// Without a join result, routes that still find the policy must fail rather than connect without TLS.
+	// If resolving the policy has panicked, routes still find it. Their requests must then fail instead of going to the
+	// backend without TLS.
 	settings := &backendTLS{problem: fmt.Sprintf("%s is set aside", j.Ref)}
 	if exists {
 		policy, settings = j.resolvePolicy()
 	}
 
-	// Unchanged settings keep their pointer, because the proxy tells connection pools apart by the trust pointer.
+	// Keep the old pointer if the settings are unchanged. The proxy identifies a connection pool by the pointer in
+	// settings.trust, so a new pointer would mean a new pool.
 	if !reflect.DeepEqual(j.tlsSettings, settings) {
 		j.tlsSettings = settings
 		j.graph.Invalidate(j.Ref)
@@ -70,7 +72,7 @@ func (j *resolveJob) resolvePolicy() (*model.BackendTLSPolicy, *backendTLS) {
 		policy.Conditions[0] = j.newCondition(model.Accepted, false, refusal.reason, refusal.message)
 	}
 
-	// A problem with one target affects only the status. The settings stay usable for the other targets.
+	// targetProblem is only reported in the status. It concerns one Service, so the policy still applies to the others.
 	if invalid != nil {
 		return policy, &backendTLS{problem: fmt.Sprintf("%s is invalid: %s", j.Ref, invalid.message)}
 	}
@@ -111,7 +113,8 @@ func (j *resolveJob) readBackendTrust() (trust *model.BackendTrust, unresolved p
 	return trust, unresolved, invalid
 }
 
-// readPinCertificateOption reports whether the BackendTLSPolicy pins the backend's certificate. Any other option is invalid.
+// readPinCertificateOption reports whether the BackendTLSPolicy pins the backend's certificate. minato supports no
+// other option, so any other option makes the policy invalid.
 func (j *resolveJob) readPinCertificateOption() (pinned bool, invalid *problem) {
 	value, isSet := j.policy.Options[model.PinCertificateOption]
 	unknown := maps.Clone(j.policy.Options)
@@ -132,7 +135,7 @@ func (j *resolveJob) readPinCertificateOption() (pinned bool, invalid *problem) 
 	return value == "true", invalid
 }
 
-// findAncestorGateways returns the Gateways whose routes use a Service that the BackendTLSPolicy targets, sorted by name.
+// findAncestorGateways returns the sorted Gateways whose routes use a Service that the BackendTLSPolicy targets.
 func (j *resolveJob) findAncestorGateways() []model.ObjectName {
 	var gateways []model.ObjectName
 	for _, target := range j.serviceTargets() {
@@ -151,12 +154,11 @@ func (j *resolveJob) findAncestorGateways() []model.ObjectName {
 	return gateways
 }
 
-// checkPolicyTargets returns a problem if the BackendTLSPolicy has no effect on one of its targets, because an older policy
-// has the same target or the port does not exist.
+// checkPolicyTargets returns a problem if the BackendTLSPolicy has no effect on one of its targets, because an older
+// policy has the same target or the port does not exist.
 func (j *resolveJob) checkPolicyTargets() *problem {
 	for _, target := range j.serviceTargets() {
 		policies := j.groupMembersByAge(model.ObjectRef{Kind: groupTLSPolicies, ObjectName: target.Service})
-		// The policies are sorted oldest first, so all those before this one are older.
 		for _, older := range policies {
 			if older == j.vertex {
 				break

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// resolvePorts sets g.Ports from the listeners. It returns the dependency groups of the target ports that g claims.
+// resolvePorts sets g.Ports from the listeners. It returns the result of claimTargetPorts.
 func (j *resolveJob) resolvePorts(g *model.Gateway) []model.ObjectRef {
 	seen := map[portKey]bool{}
 	for _, l := range g.AllListeners() {
@@ -17,7 +17,8 @@ func (j *resolveJob) resolvePorts(g *model.Gateway) []model.ObjectRef {
 			continue
 		}
 
-		// A valid listener gets a port. One that lacks only its certificate keeps its port, if the Service already has it.
+		// A valid listener gets a port. A listener that is missing only its certificate gets no new port, but keeps a port
+		// that the Gateway's Service already has.
 		port := model.GatewayPort{Number: key.port, Protocol: key.protocol, Proxied: l.Protocol.IsProxied()}
 		needsPort := l.Valid || (l.MissingCertificate && j.lookupTargetPort(port) != 0)
 		if !needsPort {
@@ -40,8 +41,8 @@ func (j *resolveJob) resolvePorts(g *model.Gateway) []model.ObjectRef {
 	return j.claimTargetPorts(g)
 }
 
-// claimTargetPorts clears each target port that g uses twice or loses to another Gateway. It returns the dependency
-// groups of all target ports that g has asked for.
+// claimTargetPorts sets TargetPort to 0 on each port of g whose target port is in use twice in g, or belongs to another
+// Gateway. It returns one dependency group for each target port that g asks for.
 func (j *resolveJob) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
 	useCounts := map[uint16]int{}
 	for _, port := range g.Ports {
@@ -53,7 +54,7 @@ func (j *resolveJob) claimTargetPorts(g *model.Gateway) []model.ObjectRef {
 		if port.TargetPort == 0 {
 			continue
 		}
-		// All Gateways that ask for the same target port join one group, through which they find each other.
+		// All Gateways that ask for this target port are members of one group, so that each can find its competitors.
 		claim := newObjectRef(groupPortClaims, "", strconv.Itoa(int(port.TargetPort)))
 		claims = append(claims, claim)
 		if useCounts[port.TargetPort] > 1 || !j.winsTargetPort(claim, port.TargetPort) {
@@ -104,8 +105,10 @@ func enableHTTP3(j *resolveJob, g *model.Gateway) {
 }
 
 // winsTargetPort reports whether the Gateway may use a target port. claim is the group of all Gateways that ask for it.
-// Any tenant can edit the Service of its own Gateway, but only minato writes the endpoints. So a contested port goes to
-// the only Gateway whose endpoints already have it. If there is no such Gateway, none gets the port.
+//
+// If several do, the port goes to the Gateway whose endpoints already have it. The endpoints decide because only minato
+// writes them, whereas a tenant can edit its Gateway's Service. Unless exactly one Gateway has such an endpoint, none
+// gets the port.
 func (j *resolveJob) winsTargetPort(claim model.ObjectRef, port uint16) bool {
 	hasEndpoint := func(gateway *vertex) bool {
 		service := model.GatewayService(gateway.Ref.ObjectName)
@@ -137,8 +140,8 @@ func (j *resolveJob) lookupTargetPort(p model.GatewayPort) uint16 {
 	return 0
 }
 
-// findWeightedBackends returns the oldest route that is attached to a TCP or UDP listener, and the weighted backends of that
-// route. An invalid backend keeps its weight but has no Service, so that its connections fail.
+// findWeightedBackends returns the oldest route on a TCP or UDP listener, and that route's backends. An invalid backend
+// keeps its weight but has no Service, so that its share of the connections fails.
 func (j *resolveJob) findWeightedBackends(listener model.ListenerRef) (model.ObjectRef, []model.Share) {
 	streamRoutes := j.groupMembersByAge(model.ObjectRef{Kind: groupStreamRoutes, ObjectName: j.Ref.ObjectName})
 	for _, v := range streamRoutes {

@@ -13,12 +13,12 @@ import (
 	"minato/internal/model"
 )
 
-// restrictions lists the access restrictions on an object that minato cannot enforce, such as third-party policies.
-// The affected traffic fails closed, unless the owner waives the restrictions.
+// restrictions lists the access restrictions on an object that minato cannot enforce, such as third-party policies. The
+// affected traffic is rejected, unless the owner waives them with model.ServeUnprotectedAnnotation.
 type restrictions struct {
-	// descriptionsBySection describes the restrictions on each listener, rule or port. The key "" means the whole object.
+	// descriptionsBySection is keyed by the name of a listener, rule or port. The key "" means the whole object.
 	descriptionsBySection map[string][]string
-	owner                 *spec // the object that can waive them with model.ServeUnprotectedAnnotation
+	owner                 *spec // the object whose annotation can waive the restrictions
 }
 
 // findRestrictions returns the unenforceable restrictions on a Gateway, ListenerSet or route. An object of another
@@ -36,7 +36,6 @@ func (j *resolveJob) findRestrictions(s *spec) restrictions {
 		result.add(section, titles...)
 	}
 
-	// Add the third-party policies: first those that name the object, then those that select it by label.
 	j.addPoliciesByName(&result, s.Ref)
 	for _, policy := range j.findPoliciesWithSelectors(s.Ref.Namespace) {
 		for _, target := range policy.thirdParty.targets {
@@ -74,7 +73,8 @@ func (b *backendResolver) findServiceRestrictions(svc *model.Service) restrictio
 // addPoliciesByName finds the third-party policies that target an object by name, and adds them to result.
 func (j *resolveJob) addPoliciesByName(result *restrictions, ref model.ObjectRef) {
 	group := model.ObjectRef{Kind: groupThirdPartyPrefix + ref.Kind, ObjectName: ref.ObjectName}
-	// Only a ListenerSet needs to record this dependency. Graph.Invalidate finds other targets by the group's name.
+	// A ListenerSet must record its dependency on these policies. For other kinds, Graph.Invalidate works out the
+	// dependency by itself.
 	if ref.Kind == model.KindListenerSet {
 		j.dependOn(group)
 	}
@@ -88,10 +88,11 @@ func (j *resolveJob) addPoliciesByName(result *restrictions, ref model.ObjectRef
 	}
 }
 
-// findPoliciesWithSelectors returns the third-party policies whose label selectors could match objects in a namespace. They
-// come from the namespace itself, and from the namespaces that its ReferenceGrants name.
+// findPoliciesWithSelectors returns the third-party policies whose label selectors could match objects in a namespace.
+// It searches that namespace, and the namespaces that a ReferenceGrant there allows references from.
 func (j *resolveJob) findPoliciesWithSelectors(namespace string) []*vertex {
-	// The group holds both policies and ReferenceGrants. Follow each grant once, and then keep only the policies.
+	// members holds the namespace's policies and ReferenceGrants. Add the members of each namespace that a grant names,
+	// without following their grants in turn. Then drop the grants.
 	members := j.groupMembersByAge(newObjectRef(groupSelectorPolicies, "", namespace))
 	for _, v := range members {
 		if v.grant == nil {
@@ -112,7 +113,8 @@ func (j *resolveJob) selectorMatches(policy *vertex, target thirdPartyTarget, s 
 		return false
 	}
 
-	// The policy must select the object's namespace, and needs a ReferenceGrant if that is not its own.
+	// The policy's namespace selector must include the object's namespace. A policy in another namespace also needs a
+	// ReferenceGrant.
 	namespaces := namespaceFilter{
 		from:         ptr.Deref(target.Namespaces.From, v1.NamespacesFromSame),
 		ownNamespace: policy.Ref.Namespace,
@@ -123,7 +125,7 @@ func (j *resolveJob) selectorMatches(policy *vertex, target thirdPartyTarget, s 
 		return false
 	}
 
-	objectLabels, _ := labels.ConvertSelectorToLabelsMap(s.labels) // the API server has validated them
+	objectLabels, _ := labels.ConvertSelectorToLabelsMap(s.labels) // cannot fail: the API server validates labels
 	if policy.thirdParty.apiGroup == model.IstioGroup && s.gateway != nil {
 		objectLabels = istioPodLabels(s, objectLabels)
 	}
@@ -154,7 +156,7 @@ func (r *restrictions) add(section string, titles ...string) {
 	r.descriptionsBySection[section] = append(r.descriptionsBySection[section], titles...)
 }
 
-// isWaived reports whether the owner has asked to be served without the restrictions.
+// isWaived reports whether the object has the annotation that tells minato to serve it without its restrictions.
 func (r *restrictions) isWaived() bool {
 	return r.owner.annotations != nil && r.owner.annotations.serveUnprotected
 }
@@ -202,7 +204,8 @@ func (j *resolveJob) failRestrictedRules(rules []model.RouteRule, routeFindings 
 			continue
 		}
 
-		// Requests that an invalid match was meant for must not fall through to another rule.
+		// Add the widened forms of the rule's invalid matches. Requests that those matches were meant to protect then fail
+		// here, instead of reaching another rule.
 		rule.Matches = slices.Concat(rule.Matches, routeFindings.widenedMatches[i])
 		if j.route.rules[i].Problem == "" { // a rule that was already invalid keeps its first problem
 			rule.Problem = failure.message

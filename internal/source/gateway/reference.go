@@ -45,8 +45,8 @@ func (j *resolveJob) isGranted(group string, from, to model.ObjectRef) bool {
 	return false
 }
 
-// lookupCertificate returns the certificate in a Secret. invalidReason is the condition reason for every problem except
-// a missing ReferenceGrant. With TakeOverAll, both results may be nil.
+// lookupCertificate returns the certificate in a Secret. A problem has the condition reason invalidReason, unless a
+// ReferenceGrant is missing. With TakeOverAll, a missing certificate is no problem, so both results may be nil.
 func (j *resolveJob) lookupCertificate(from model.ObjectRef, api v1.SecretObjectReference,
 	invalidReason string) (*model.Certificate, *problem) {
 	kind := qualifiedKind(stringOr(api.Group, ""), stringOr(api.Kind, KindSecret))
@@ -81,7 +81,8 @@ func (j *resolveJob) lookupCAs(refs []v1.ObjectReference,
 	return der, usable, unresolved
 }
 
-// lookupCAConfigMap returns the CA certificates in one ConfigMap. With TakeOverAll, both results may be nil.
+// lookupCAConfigMap returns the CA certificates in one ConfigMap. With TakeOverAll, a missing ConfigMap is no problem,
+// so both results may be nil.
 func (j *resolveJob) lookupCAConfigMap(to model.ObjectRef, wrongKindReason string) ([][]byte, *problem) {
 	const invalid = v1.ListenerReasonInvalidCACertificateRef
 	if to.Kind != KindConfigMap {
@@ -90,7 +91,7 @@ func (j *resolveJob) lookupCAConfigMap(to model.ObjectRef, wrongKindReason strin
 	if p := j.checkGrant(j.Ref, to); p != nil {
 		return nil, p
 	}
-	if len(validation.IsDNS1123Subdomain(to.Name)) > 0 { // such a name cannot be watched
+	if len(validation.IsDNS1123Subdomain(to.Name)) > 0 { // minato cannot watch a ConfigMap with an invalid name
 		return nil, problemf(invalid, "no ConfigMap can have the name %q", to.Name)
 	}
 

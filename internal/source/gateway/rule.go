@@ -25,9 +25,10 @@ type routeSpec struct {
 // findings lists the parts of a route that minato cannot apply.
 type findings struct {
 	droppedRules    problems // one for each rule that cannot be applied
-	unresolvedRefs  problems // references to extension filters
+	unresolvedRefs  problems // ExtensionRef filters, which minato does not support
 	ignoredSettings []string // settings that are safe to ignore
-	// widenedMatches holds replacements for invalid matches, by rule index. They are used if the rule fails closed.
+	// widenedMatches holds a broader, valid form of each invalid match, by rule index; see widenMatch. These matches are
+	// used only if the rule must reject its requests.
 	widenedMatches map[int][]model.RouteMatch
 }
 
@@ -46,7 +47,6 @@ func (r *ruleReader) failRule(p *problem) {
 	r.failure = cmp.Or(r.failure, p)
 }
 
-// failUnsupported fails the current rule with the reason UnsupportedValue.
 func (r *ruleReader) failUnsupported(format string, args ...any) {
 	r.failRule(problemf(v1.RouteReasonUnsupportedValue, format, args...))
 }
@@ -109,7 +109,6 @@ func readRoute(u *unstructured.Unstructured, s *spec) (*routeSpec, error) {
 	return route, nil
 }
 
-// readRules converts each rule with read, and records the failed rules in r.
 func readRules[T any](r *ruleReader, api []T, read func(T) model.RouteRule) []model.RouteRule {
 	rules := make([]model.RouteRule, len(api))
 	for i := range api {
@@ -142,10 +141,11 @@ func ruleProblem(index int, rule *model.RouteRule, failure *problem) *problem {
 	return p
 }
 
-// addMatch adds a match to a rule. restricted says whether the rule may require authentication.
+// addMatch adds a match to a rule. restricted is true if the rule may require authentication.
 //
-// An invalid match normally selects nothing. In a restricted rule it is widened instead, so that its requests fail
-// closed. In any other rule the widened match is only saved, because a third-party policy may yet restrict the rule.
+// An invalid match is normally dropped, so its requests go to other rules. That would bypass authentication, so a
+// restricted rule gets a broader match instead, and rejects those requests. For any other rule the broader match is
+// saved, in case a third-party policy restricts the rule later.
 func (r *ruleReader) addMatch(rule *model.RouteRule, match model.RouteMatch, valid, restricted bool) {
 	if !valid {
 		usable := widenMatch(&match)
@@ -183,7 +183,6 @@ func (r *ruleReader) readHTTPRule(api v1.HTTPRouteRule) model.RouteRule {
 		api.Matches = make([]v1.HTTPRouteMatch, 1)
 	}
 
-	// addMatch must know whether any filter, even that of a backend, may require authentication.
 	restricted := mayRequireAuth(api.Filters)
 	for _, b := range api.BackendRefs {
 		restricted = restricted || mayRequireAuth(b.Filters)
@@ -216,7 +215,6 @@ func (r *ruleReader) readGRPCRule(api v1.GRPCRouteRule) model.RouteRule {
 		api.Matches = make([]v1.GRPCRouteMatch, 1)
 	}
 
-	// addMatch must know whether any filter, even that of a backend, may require authentication.
 	restricted := mayRequireAuth(toHTTPFilters(api.Filters))
 	for _, b := range api.BackendRefs {
 		restricted = restricted || mayRequireAuth(toHTTPFilters(b.Filters))
@@ -281,7 +279,8 @@ func qualifiedKind(group, kind string) string {
 	return kind + "." + group
 }
 
-// readTimeouts stores the timeouts of a rule in policy. It raises the idle timeouts if they would expire first.
+// readTimeouts stores the request timeouts of a rule in policy. It also raises the backend's read and write timeouts if
+// they would expire before the request timeout.
 func (r *ruleReader) readTimeouts(api *v1.HTTPRouteTimeouts, policy *model.RoutePolicy) {
 	if api == nil || (api.Request == nil && api.BackendRequest == nil) {
 		return
@@ -289,7 +288,7 @@ func (r *ruleReader) readTimeouts(api *v1.HTTPRouteTimeouts, policy *model.Route
 	policy.Timeout = r.parseDuration(api.Request)
 	policy.AttemptTimeout = r.parseDuration(api.BackendRequest)
 
-	// Both timeouts are 0 only if the rule disables them.
+	// A rule disables its timeouts by setting them to 0s. Then use unlimitedTimeout.
 	idleTimeout := cmp.Or(policy.AttemptTimeout, policy.Timeout, unlimitedTimeout)
 	if idleTimeout > defaultIdleTimeout {
 		policy.Upstream.ReadTimeout = idleTimeout

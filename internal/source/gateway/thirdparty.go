@@ -58,7 +58,8 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 	kind := model.ThirdPartyKinds()[i]
 	policy := &thirdPartyPolicy{apiGroup: kind.Group, description: ref.String()}
 
-	// Some kinds restrict access only if one of kind.Fields is enabled. If none is, the policy gets no targets.
+	// Some kinds restrict access only if one of the spec fields in kind.Fields, such as "oidc", is enabled. If none is
+	// enabled, return a policy without targets, which affects nothing.
 	enabled := slices.DeleteFunc(strings.Fields(kind.Fields), func(field string) bool { return !isFieldEnabled(u, field) })
 	if len(enabled) > 0 {
 		policy.description += " (" + strings.Join(enabled, ", ") + ")"
@@ -69,7 +70,7 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 	api, err := decodeSpec[thirdPartySpec](u, new(spec))
 	if err != nil {
 		policy.description += ", whose targets cannot be read"
-		policy.targets = make([]thirdPartyTarget, 1) // the zero target matches everything
+		policy.targets = make([]thirdPartyTarget, 1) // one empty target, which matches every object
 		return policy
 	}
 
@@ -80,7 +81,7 @@ func readThirdPartyPolicy(u *unstructured.Unstructured, ref model.ObjectRef) *th
 		if target.Namespace != "" && target.Namespace != ref.Namespace {
 			return true
 		}
-		// The mesh itself enforces an Istio policy for a Service.
+		// An Istio policy that targets a Service is enforced by the mesh, so minato need not fail closed.
 		return isIstio && (logsOnly || target.Kind == KindService)
 	})
 	return policy
@@ -97,7 +98,7 @@ func (s *thirdPartySpec) collectTargets(isIstio bool) []thirdPartyTarget {
 	if isIstio && len(targets) == 0 {
 		const classLabel = model.GatewayGroup + "/gateway-class-name"
 		if s.Selector.MatchLabels[classLabel] != "istio-waypoint" {
-			// Ignore this label, because the migration to minato has changed the Gateway's class.
+			// Do not match on the class label, because migrating to minato has changed the Gateway's class.
 			delete(s.Selector.MatchLabels, classLabel)
 		}
 		targets = []thirdPartyTarget{{Kind: model.KindGateway, LabelSelector: s.Selector}}
@@ -111,8 +112,8 @@ func (s *thirdPartySpec) collectTargets(isIstio bool) []thirdPartyTarget {
 	return targets
 }
 
-// isFieldEnabled reports whether a spec field, given as a dotted path, is set to a value that enables something. An
-// object with only "defaultAction: Allow" or "disable" does not count.
+// isFieldEnabled reports whether a spec field, given as a dotted path, turns a feature on. A field whose only content
+// is "defaultAction: Allow" or "disable" does not.
 func isFieldEnabled(u *unstructured.Unstructured, field string) bool {
 	path := strings.Split("spec."+field, ".")
 	value, _, _ := unstructured.NestedFieldNoCopy(u.Object, path...)
@@ -134,7 +135,8 @@ func (o *Object) RestrictsAccess() bool {
 	return o.thirdParty != nil && len(o.thirdParty.targets) > 0
 }
 
-// targetGroups returns the dependency groups through which the policy's targets find it. The result is never nil.
+// targetGroups returns the dependency groups that the policy belongs to, one per target. Each target looks up its
+// policies in those groups. The result is never nil.
 func (p *thirdPartyPolicy) targetGroups(namespace string) []model.ObjectRef {
 	groups := []model.ObjectRef{}
 	for _, t := range p.targets {
