@@ -18,12 +18,11 @@ func (p *Plan) CanaryPaths(ing *model.Ingress) []ingress.CanaryPath {
 func (p *Plan) EffectiveRule(rule *table.Rule) *table.Rule {
 	isReady := func(name table.PoolName) bool { return p.Pool(name).Ready() }
 	for i, backend := range rule.Backends {
-		// Skip the backends that get no requests, and those that do not fall back to another pool.
 		if backend.Weight == 0 || backend.ReadyPool(isReady) == backend.Pool {
 			continue
 		}
 
-		// This backend is a canary without ready endpoints. Move its weight to the main backend, which is the first.
+		// This backend is a canary without ready endpoints. Move its weight to the main backend, Backends[0].
 		effective := *rule
 		effective.Backends = slices.Clone(rule.Backends)
 		effective.Backends[0].Weight += backend.Weight
@@ -48,7 +47,6 @@ func (p *Plan) PoolProblems() map[table.PoolName]model.Finding {
 	return problems
 }
 
-// countCanaryUses returns how many rules use each pool as their canary.
 func (p *Plan) countCanaryUses() map[table.PoolName]int {
 	uses := map[table.PoolName]int{}
 	for _, class := range append([]string{""}, p.DedicatedClasses()...) {

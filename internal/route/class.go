@@ -12,7 +12,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// addressRoutes holds the routes that are served at one address: the shared one, or the dedicated address of a class.
+// addressRoutes holds the routes that are served at one IP address. IngressClasses share one address, unless a class
+// has a dedicated address.
 type addressRoutes struct {
 	ingresses *ingress.Compiled
 	table     table.Table
@@ -32,7 +33,7 @@ func (r addressRoutes) withChanges(
 	var hosts []ingress.HostChange
 	r.ingresses, hosts = r.ingresses.Next(changesAtAddress(dedicatedClass, changes))
 
-	// Find the class whose settings apply to the ports, and the class whose health probes the ports answer.
+	// config provides the settings of ports 80 and 443. healthClass is the class whose health check path they answer.
 	config := s.TakenOverConfig(dedicatedClass)
 	if dedicatedClass == "" {
 		config = cmp.Or(r.soleClassAtSharedAddress(s), s.SharedAddressParameters())
@@ -47,7 +48,8 @@ func (r addressRoutes) withChanges(
 		return r, hosts
 	}
 
-	// Rebuild the ports. Report their fallback rule as a changed host too, so that the caller counts its pool.
+	// Rebuild the ports. Return their default backend as a changed host too, so that the caller updates the reference
+	// count of its pool.
 	oldFallback := r.fallbackHost()
 	r.table = r.ingresses.AddPorts(r.table, s.DefaultCertificate, config, healthClass)
 	return r, append(hosts, ingress.HostChange{Old: oldFallback, New: r.fallbackHost()})
@@ -71,7 +73,8 @@ func changesAtAddress(dedicatedClass string, changes []model.IngressChange) []mo
 	return relevant
 }
 
-// firstTakenOverClass returns the first taken-over class that is served at the address of dedicatedClass, or nil.
+// firstTakenOverClass returns the first class at an address that minato has taken over from ingress-nginx, or nil.
+// dedicatedClass is the class that owns the address, or "" for the shared address.
 func firstTakenOverClass(dedicatedClass string, s *model.Snapshot) *model.ProxyConfig {
 	for _, config := range s.TakenOverConfigs {
 		if config.IsServedAt(dedicatedClass) {
@@ -81,11 +84,12 @@ func firstTakenOverClass(dedicatedClass string, s *model.Snapshot) *model.ProxyC
 	return nil
 }
 
-// soleClassAtSharedAddress returns the taken-over class that has all Ingresses at the shared address, or nil. Only such a class may
-// configure the shared ports, so that its settings never affect another class.
+// soleClassAtSharedAddress returns the class taken over from ingress-nginx if all Ingresses at the shared address
+// belong to it, or else nil. Only such a class may configure the shared ports, so that its settings never affect
+// another class.
 func (r addressRoutes) soleClassAtSharedAddress(s *model.Snapshot) *model.ProxyConfig {
 	for _, config := range s.TakenOverConfigs {
-		// A class with an exclusive address qualifies if it is the only class, whatever the Ingresses are.
+		// A class with AtExclusiveAddress qualifies even beside other Ingresses, if no other class was taken over.
 		isExclusive := config.Placement == model.AtExclusiveAddress && len(s.TakenOverConfigs) == 1
 		if isExclusive || (config.Placement != model.AtDedicatedAddress && r.ingresses.HasOnlyClass(config.Class)) {
 			return config
@@ -99,8 +103,8 @@ func (r addressRoutes) portConfig() *model.ProxyConfig {
 	return r.table.Port(ingress.HTTPPort).Controller
 }
 
-// fallbackHost wraps the ports' fallback rule in a host, so that its pool is counted like those of other hosts. It
-// returns nil if there is no fallback rule.
+// fallbackHost returns a dummy host that holds the ports' default backend rule, or nil if there is no such rule. This
+// lets the pool of that rule be reference-counted like the pools of real hosts.
 func (r addressRoutes) fallbackHost() *table.Host {
 	if rule := r.table.Port(ingress.HTTPPort).Fallback; rule != nil {
 		return &table.Host{Rules: table.NewRules(rule)}
@@ -114,7 +118,7 @@ func (p *Plan) applyIngressChanges(last *Plan, changes []model.IngressChange) []
 	var hosts []ingress.HostChange
 	p.addressRoutes, hosts = last.addressRoutes.withChanges("", changes, last.snapshot, p.snapshot)
 
-	// Add empty routes for each dedicated class that a configuration or a changed Ingress names for the first time.
+	// Create an entry for each class with a dedicated address that does not have one yet.
 	p.dedicatedClasses = maps.Clone(last.dedicatedClasses)
 	ensureClass := func(class string) {
 		if _, ok := p.dedicatedClasses[class]; !ok && class != "" {
@@ -226,7 +230,7 @@ func (p *Plan) ClassProblems(config *model.ProxyConfig) model.Findings {
 	return findings
 }
 
-// AllClassProblems returns the problems of all taken-over classes. Each message names its class.
+// AllClassProblems returns the problems of all classes taken over from ingress-nginx. Each message names its class.
 func (p *Plan) AllClassProblems() []string {
 	var problems []string
 	for _, config := range p.snapshot.TakenOverConfigs {
@@ -244,7 +248,8 @@ func (p *Plan) AllClassProblems() []string {
 	return problems
 }
 
-// DefaultCertificate returns the certificate for a host that has none of its own. If it is nil, the proxy uses its own.
+// DefaultCertificate returns the certificate for a host without a TLS Secret. If the result is nil, the proxy falls
+// back to its own certificate.
 func (p *Plan) DefaultCertificate(host string) *model.Certificate {
 	return p.Port(ingress.HTTPSPort).DefaultCertificate(table.NormalizeHost(host))
 }

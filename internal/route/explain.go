@@ -12,13 +12,13 @@ import (
 
 // Explanation describes where Ingresses route a request, and why other rules do not apply.
 type Explanation struct {
-	Host             string          // the host of the rules that apply; empty if none apply, or if they have no host
+	Host             string          // host of the Ingress rules that matched; empty for no match or no host
 	Rule             *table.Rule     // nil if no rule matches
 	EffectiveRule    *table.Rule     // Rule with the weights that currently apply; see Plan.EffectiveRule
 	Pool             *Pool           // nil if there is no Rule, or if it does not forward requests
 	TLS              *table.TLSEntry // the TLS entry for the request's host; if nil, the default certificate is used
 	RedirectsToHTTPS bool            // the request is answered with a redirect to HTTPS
-	DirectResponse   bool            // the proxy itself sends some other response, as the Ingress asks it to
+	DirectResponse   bool            // the proxy itself answers, other than with the redirect to HTTPS
 	AmbiguousPath    bool            // the path is rejected with a 400
 	NotFound         bool            // the host has rules, but none for the path
 	Location         string          // the target of a redirect, if it depends only on the URL; may be relative
@@ -60,7 +60,8 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	e.Host = matchedHost.Name
 	e.OtherRules = append(e.OtherRules, p.ingresses.HostRejections(matchedHost)...)
 
-	// A passthrough connection needs no lookup. failure is what the client sees if no backend can be used.
+	// For TLS passthrough, the host's passthrough rule applies. Otherwise look up the path. failure is what the client
+	// sees if no backend is usable.
 	result := table.Result{Rule: matchedHost.Passthrough}
 	failure := "connection closed"
 	if !passthrough {
@@ -81,7 +82,6 @@ func (p *Plan) Explain(host, path string, https bool) Explanation {
 	return e
 }
 
-// explainUnknownHost sets the outcome of a request for a host that no Ingress serves.
 func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *table.Port, path table.Path) {
 	e.Outcome = fmt.Sprintf("error 404: no Ingress has a rule for host %s", req.host)
 	if port.Fallback != nil {
@@ -96,8 +96,8 @@ func (p *Plan) explainUnknownHost(e *Explanation, req *exampleRequest, port *tab
 	e.Advice = e.Unserved.Texts()
 }
 
-// explainResult sets the outcome from the result of the lookup. It returns at the first step that would stop the
-// request. failure describes what the client sees if no backend can be used.
+// explainResult sets e.Outcome from the result of the route lookup. failure describes what the client sees if no
+// backend is usable.
 func (p *Plan) explainResult(
 	e *Explanation, req *exampleRequest, result table.Result, path table.Path, failure string,
 ) {
@@ -164,7 +164,6 @@ func (p *Plan) servingPool(rule *table.Rule) *Pool {
 	return pool
 }
 
-// explainForwarding sets the outcome of a request that is sent to e.Pool.
 func (e *Explanation) explainForwarding(failure string) {
 	switch {
 	case e.Pool.Problem != nil:
@@ -201,7 +200,7 @@ func (e *Explanation) addForwardingDetails(path table.Path) {
 	}
 
 	policy := e.Rule.Policy
-	// If the default backend already serves the request, custom errors and mirrors are not described.
+	// The default backend serves the request, so skip the notes on custom errors and mirrors.
 	if e.Pool.Name == e.Rule.ErrorPool.OrZero() && policy.DefaultBackend.Service != "" {
 		e.Outcome += fmt.Sprintf("; that is the default backend %s, because no other one is ready", e.Pool.Name)
 		return
@@ -233,13 +232,13 @@ func explainOtherHosts(hosts []*table.Host, name string, matched *table.Host) []
 
 		suffix, isWildcard := strings.CutPrefix(host.Name, "*")
 		switch {
-		// Rules without a host match every name, so another host must have matched, and matched is not nil.
+		// A rule without a host matches any name, so it loses only to a more specific host. matched is therefore not nil.
 		case host.Name == "":
 			reasons = append(reasons, fmt.Sprintf("rules without a host: host %s has rules of its own", matched.Name))
 		// The wildcard matches, but an exact host has won.
 		case isWildcard && matched != nil && label != "" && "."+parent == suffix:
 			reasons = append(reasons, fmt.Sprintf("host %s: the name itself comes before a wildcard", host.Name))
-		// The name has too many or too few labels.
+		// A wildcard covers exactly one label: *.example.com matches neither a.b.example.com nor example.com.
 		case isWildcard && (strings.HasSuffix(name, suffix) || name == suffix[1:]):
 			reasons = append(reasons, fmt.Sprintf("host %s: a wildcard stands for exactly one label", host.Name))
 		}
@@ -255,7 +254,7 @@ func explainUnusedRule(rule, used *table.Rule, path string) string {
 		return "the backend ends TLS, so the proxy cannot read the path"
 	case rule.Passthrough:
 		return "only for HTTPS"
-	// The rule matches but the lookup returned none, or a snippet took over.
+	// A snippet has answered or rewritten the request. That is also the only way that a matching rule can leave used nil.
 	case (used == nil && matches) || isDivertedBySnippet(used):
 		return "a snippet decides about this request"
 	case rule.IsDefault:

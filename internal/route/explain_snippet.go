@@ -13,11 +13,12 @@ import (
 type exampleRequest struct {
 	host, path       string
 	https            bool
-	lastVariable     string   // the last variable read that does not follow from the URL
-	assumedVariables []string // variables that were read, and that may differ in another request for the same URL
+	lastVariable     string   // the last variable looked up, not counting those derived from the URL
+	assumedVariables []string // variables whose values were guessed, because the URL does not determine them
 }
 
-// lookupVariable implements table.Variables. It records the variables whose values it has to assume.
+// lookupVariable returns the value of an nginx variable for the request. If the URL does not determine the value, it
+// returns a default and adds the variable to assumedVariables.
 func (r *exampleRequest) lookupVariable(name string) string {
 	scheme := "http"
 	port := "80"
@@ -42,8 +43,8 @@ func (r *exampleRequest) lookupVariable(name string) string {
 		return httpsFlag
 	}
 
-	// Any other variable does not follow from the URL, so record it as assumed. The exceptions are the variables that
-	// every rewrite reads to pass the query on ("$is_args$args" or "$and_args"), which do not affect routing.
+	// The URL does not determine any other variable, so record it as assumed. Do not record "$is_args$args" and
+	// "$and_args": every rewrite uses them to copy the query string, and they do not affect routing.
 	copiesQuery := name == "is_args" || name == "and_args" || (name == "args" && r.lastVariable == "is_args")
 	r.lastVariable = name
 	if !copiesQuery && !slices.Contains(r.assumedVariables, "$"+name) {
@@ -98,7 +99,7 @@ func explainClassSnippets(req *exampleRequest, port *table.Port, path table.Path
 		rule.Policy.StaticResponse.Status, rule.SnippetResult.AnsweredBy, req.host), true
 }
 
-// ruleBeforeSnippets returns the table's rule from which the result of a lookup was derived, or nil if there is none.
+// ruleBeforeSnippets returns the rule that matched before snippets changed the result of a lookup, or nil if none did.
 func ruleBeforeSnippets(rule *table.Rule) *table.Rule {
 	if rule != nil && rule.SnippetResult != nil {
 		return rule.SnippetResult.BaseRule
@@ -115,7 +116,6 @@ func isDivertedBySnippet(rule *table.Rule) bool {
 	return rule.SnippetResult.BaseRule == nil || rule.SnippetResult.Rewritten
 }
 
-// snippetAttributes describes the snippets that apply to a rule.
 func snippetAttributes(rule *table.Rule) []string {
 	var attrs []string
 	if rule.ServerBlock != nil {

@@ -102,7 +102,7 @@ func (p *Pool) setExternal(addr ExternalAddr, protocol model.Protocol) {
 type Resolution struct {
 	IsService bool             // the name belongs to a Service, or to one of its pods
 	Addrs     []netip.AddrPort // the endpoints behind the name
-	External  ExternalAddr     // the name or address to look up in DNS instead; zero if the cluster has the answer
+	External  ExternalAddr     // a name or IP to resolve outside the cluster; zero for a cluster name
 }
 
 // maxExternalNameHops limits the length of a chain of ExternalName Services.
@@ -115,7 +115,8 @@ func (p *Plan) Resolve(addr ExternalAddr, protocol model.Protocol, domain string
 	// Each iteration follows one ExternalName Service.
 	for range maxExternalNameHops {
 		name, pod, ok := ParseServiceHost(addr.Host, domain)
-		// Try the host as a short name, unless a trailing dot makes it absolute. That counts only if the Service exists.
+		// Like a pod's resolver, try NAME.NAMESPACE as a Service name, unless a trailing dot makes the host absolute. Keep
+		// the result only if that Service exists.
 		if !ok && useSearchDomains && !strings.HasSuffix(addr.Host, ".") {
 			name, pod, ok = ParseServiceHost(addr.Host+".svc", domain)
 			ok = ok && p.snapshot.Service(name) != nil
@@ -142,17 +143,18 @@ func (p *Plan) Resolve(addr ExternalAddr, protocol model.Protocol, domain string
 	return result
 }
 
-// resolveEndpoints returns the addresses behind a port of a Service, or only those of one pod if pod is its host name.
-// For pods and headless Services, DNS returns pod IPs directly, so the Service need not list the port.
+// resolveEndpoints returns the addresses behind a port of a Service. If pod is set, it returns only the addresses of
+// the pod with that hostname. DNS returns pod IPs for a pod or a headless Service, so in those cases the Service need
+// not list the port.
 func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, protocol model.Protocol) []netip.AddrPort {
-	// The endpoints of a Gateway's Service are internal ports, so it can be reached only through its ClusterIP.
+	// Use the ClusterIP for a Gateway's Service, because its endpoints are internal ports of the proxies, which are
+	// blocked.
 	name := table.PoolName{
 		Service:  svc.Name,
 		Port:     port,
 		Upstream: model.Upstream{UseClusterIP: svc.IsDedicatedProxyService()},
 	}
 
-	// A port that the Service lists leads to the same endpoints as a pool for that port.
 	var addrs []netip.AddrPort
 	if pod == "" && findServicePort(svc, name, protocol) != nil {
 		for _, backend := range planPoolForProtocol(name, protocol, p.snapshot).Backends {
@@ -164,7 +166,8 @@ func (p *Plan) resolveEndpoints(svc *model.Service, pod string, port uint16, pro
 		return nil
 	}
 
-	// DNS returns pod IPs here. A pod without a host name is named after its IP, with dashes as separators.
+	// For a pod or a headless Service, DNS returns pod IPs. A pod without a hostname is named after its IP, as in
+	// "10-0-0-1".
 	dashed := strings.NewReplacer(".", "-", ":", "-")
 	for backend := range svc.AllBackends() {
 		if !backend.Ready {

@@ -16,7 +16,7 @@ import (
 type GatewayExplanation struct {
 	Rule       *GatewayRule   // nil if no rule applies; Failure then explains why
 	Failure    string         // why no backend receives the traffic
-	Status     int            // the HTTP status of that failure, for a request without a Rule
+	Status     int            // the HTTP status of the error response, if Rule is nil
 	Location   string         // the target of a redirect
 	Path       string         // the path that the backends receive, if the rule rewrites it
 	Shares     []BackendShare // the backends with a non-zero weight
@@ -44,7 +44,7 @@ func (p *Plan) ExplainGateway(gw *model.Gateway, listener *model.Listener, u *ur
 	}
 
 	if listener.Protocol == model.ListenHTTP || listener.Protocol == model.ListenHTTPS {
-		// Not p.Port, because the table lacks the port until it has a target port.
+		// Use GatewayPort, because p.Port finds only ports that already have a target port.
 		port := p.GatewayPort(gw.Ref.ObjectName, listener.Port)
 		e.explainRequest(port, listener, u, gatewayVariables(u, grpc), rules)
 	} else {
@@ -140,7 +140,7 @@ func (e *GatewayExplanation) explainRequest(
 	case i >= 0:
 		e.Rule = &rules[i]
 		e.applyFilters(listener, u, path)
-	case matched != nil: // the lookup replaced the rule with a rejection
+	case matched != nil: // Lookup returned a rule that rejects the ambiguous path
 		e.Status = 400
 		e.Failure = "the path is ambiguous"
 	case len(rules) == 0:
@@ -162,8 +162,8 @@ func (e *GatewayExplanation) explainRequest(
 	}
 }
 
-// isSameGRPCMatch reports whether rule and used are two compiled forms of the same GRPCRoute match. That happens
-// because a match for all methods is compiled into two rules. used may be nil.
+// isSameGRPCMatch reports whether rule and used come from the same GRPCRoute match. A match for all methods is compiled
+// into two rules, which should be listed only once. used may be nil.
 func isSameGRPCMatch(rule GatewayRule, used *GatewayRule) bool {
 	return used != nil && rule.Source.Kind == model.KindGRPCRoute && rule.Spec == used.Spec && len(rule.Spec.Matches) == 1
 }
@@ -198,7 +198,7 @@ func explainUnusedRoute(rule GatewayRule, used *GatewayRule, path string, vars t
 		return "the path does not begin with these elements"
 	}
 
-	// The path matches. If the conditions match too, name the first criterion of precedence in which the rules differ.
+	// The path matches. So either a condition fails, or another rule has higher precedence.
 	switch {
 	case !rule.Matches(path, vars):
 		return "only for requests with these values"
@@ -220,8 +220,8 @@ func explainUnusedRoute(rule GatewayRule, used *GatewayRule, path string, vars t
 	return "an earlier match of the route comes first"
 }
 
-// planBackendPool computes the pool of a valid backend. It cannot use the plan's pools, because those cover neither UDP
-// nor the ports that the kernel forwards.
+// planBackendPool computes the pool of a valid backend. p.pools cannot be used, because it has no pools for TCPRoutes
+// and UDPRoutes, which the kernel forwards.
 func (p *Plan) planBackendPool(backend model.RouteBackend, protocol model.Protocol) *Pool {
 	name := table.PoolName{Service: backend.Service, Port: backend.Port, Upstream: backend.Upstream}
 	svc := p.snapshot.Service(backend.Service)
@@ -229,8 +229,8 @@ func (p *Plan) planBackendPool(backend model.RouteBackend, protocol model.Protoc
 		return planPool(name, p.snapshot).excludeProxyBackends(p.nodeAddrs)
 	}
 
-	// For UDP, use the first IP family that has backends. A LoadBalancer frontend that is reached from inside the cluster
-	// has no traffic policy, so the endpoints on all nodes are selected.
+	// For UDP, use the first IP family that has backends. Select endpoints as for a LoadBalancer IP reached from inside
+	// the cluster, because no traffic policy then limits them to one node.
 	pool := &Pool{Name: name}
 	for _, port := range svc.Ports {
 		if port.Port != backend.Port || port.Protocol != protocol {

@@ -15,7 +15,7 @@ import (
 // GatewayRule is one match of a route on a listener, with the context needed to show it to users.
 type GatewayRule struct {
 	*table.Rule
-	Host string           // the route hostname that the rule is tried for; empty for any host
+	Host string           // the hostname from the route's spec; empty for any host
 	Spec *model.RouteRule // the route rule that it was compiled from
 }
 
@@ -118,8 +118,8 @@ func CompareHostnames(a, b string) int {
 	return cmp.Or(model.CompareBool(isWildcard(a), isWildcard(b)), cmp.Compare(len(b), len(a)), strings.Compare(a, b))
 }
 
-// ListenerProblem reports whether a listener is invalid. If so, it also returns the first false condition of the
-// listener or its Gateway that explains why, if there is one.
+// ListenerProblem reports whether a listener is invalid. cause is the first false status condition of the listener or
+// its Gateway, and is zero if there is none.
 func ListenerProblem(gw *model.Gateway, listener *model.Listener) (cause model.Condition, invalid bool) {
 	if listener.Valid {
 		return model.Condition{}, false
@@ -310,7 +310,6 @@ func describePathChange(change *model.PathModifier) string {
 	return "the path to " + change.Value
 }
 
-// writeGateways prints each Gateway with its listeners and their rules.
 func (p *Plan) writeGateways(b *strings.Builder) {
 	for gw, listeners := range p.Gateways() {
 		fmt.Fprintf(b, "gateway %s class=%s%s\n", gw.Ref.ObjectName, gw.Class, gw.Parameters.ParameterSummary())
@@ -368,7 +367,7 @@ func RouteProblems(route *model.Route) []string {
 	for _, parent := range route.Parents {
 		for _, condition := range parent.Conditions {
 			isProblem := !condition.True
-			if condition.Type == "PartiallyInvalid" { // this condition has negative polarity
+			if condition.Type == "PartiallyInvalid" { // unlike the other conditions, True is the bad state
 				isProblem = condition.True
 			}
 			if isProblem {

@@ -6,11 +6,12 @@ import (
 	"minato/internal/model"
 )
 
-// internalPortSet tracks the ports of minato itself that no ExternalName or URL may lead to. The proxies connect from
-// inside the cluster, so external clients could otherwise bypass firewalls and source ranges.
+// internalPortSet tracks the ports of minato itself, which an ExternalName or URL must not point to. The proxies
+// connect from inside the cluster, so an external client could otherwise use them to bypass firewalls and source
+// ranges.
 type internalPortSet struct {
-	// counts holds the number of Services that contribute each key. A key with port 0 is the address of a proxy, and a
-	// key without an address is a port on every node.
+	// counts holds how many Services block each address and port. Two kinds of key are special: IP:0 marks the IP of a
+	// proxy, and a key without an IP blocks a node port on every node.
 	counts model.OrderedMap[netip.AddrPort, int]
 }
 
@@ -30,7 +31,7 @@ func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 		return
 	}
 
-	// Record each proxy by its address alone, with port 0, and each DNS pod with its metrics port.
+	// Mark the IP of each proxy (as IP:0), and block the metrics port of each DNS pod.
 	for backend := range svc.AllBackends() {
 		if isProxy {
 			s.adjustCount(backend.Addr.Addr(), 0, delta)
@@ -39,8 +40,8 @@ func (s *internalPortSet) adjustForService(svc *model.Service, delta int) {
 		}
 	}
 
-	// Source ranges are not enforced on node ports and ClusterIPs. So block these for a proxy Service with restricted
-	// clients, and for the metrics port of the DNS Service.
+	// loadBalancerSourceRanges does not protect node ports and ClusterIPs. So block those too, for a proxy Service that
+	// restricts its clients and for the metrics port of the DNS Service.
 	isRestricted := (isProxy && len(svc.SourceRanges) > 0) || svc.IsInternalGatewayService()
 	for _, port := range svc.Ports {
 		if isRestricted || (isDNS && port.Port == model.DNSMetricsPort) {
@@ -98,13 +99,14 @@ func (p *Plan) IsInternalPort(target netip.AddrPort, isLocal bool) bool {
 		return true
 	}
 
-	// Other pods use these ports too, so block them only on DNS pods, which are recorded with their metrics port.
+	// Ports 8080 and 8181 are common in other pods, so block them only on DNS pods. A DNS pod is recognized by its blocked
+	// metrics port.
 	if port == dnsHealthPort || port == dnsReadyPort {
 		isDNSPod := !p.nodeAddrs[addr] && p.internalPorts.contains(addr, model.DNSMetricsPort)
 		return isDNSPod
 	}
 
-	// The target ports of Gateways, classes and streams are blocked only on proxies, which are recorded with port 0.
+	// The target ports of Gateways, classes and tcp-services are blocked only on the IPs of proxies.
 	isProxy := isLocal || p.nodeAddrs[addr] || p.internalPorts.contains(addr, 0)
 	return isProxy && (isReservedTargetPort(port) || model.IsStreamTargetPort(p.snapshot.TakenOverConfigs, port))
 }

@@ -2,9 +2,9 @@ package route
 
 import "minato/internal/route/table"
 
-// Lookup finds the rule for a request. A request for a TLS passthrough host is misdirected, because it arrived on a
-// connection that the proxy terminated. Browsers do that when they reuse a connection whose certificate covers the
-// host.
+// Lookup finds the rule for a request. If the request's host uses TLS passthrough, the result is Misdirected (421),
+// because the request should never have reached the proxy's HTTP server. Browsers cause this when they reuse another
+// host's connection whose certificate also covers this host.
 func (p *Plan) Lookup(req table.Request, vars table.Variables) table.Result {
 	if p.PassthroughRule(req.Port, req.Host) != nil {
 		return table.Result{Misdirected: true}
@@ -28,8 +28,8 @@ func (p *Plan) PassthroughRule(port uint16, sni string) *table.Rule {
 	return rule
 }
 
-// Port returns a port of the table, or nil if there is none. Use it only for certificates and host names. Rules must
-// come from Lookup and PassthroughRule, because only those take Withdraw into account.
+// Port returns a port of the route table, or nil if there is none. Use it only for certificates and host names. Get
+// rules from Lookup and PassthroughRule instead, because only those apply new access control during an update.
 func (p *Plan) Port(number uint16) *table.Port { return p.table.Port(number) }
 
 // PortChanges calls changed for every port that was added, modified or removed since an older plan. A removed port is

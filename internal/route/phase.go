@@ -7,9 +7,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// Withdraw returns the plan for the first of the two phases of an update. It is p without the backends that next no
-// longer has, and with the access control that next adds. Requests keep their routes until the second phase, Publish.
-// So a request that both plans can serve never fails.
+// Withdraw returns the interim plan to use while switching from p to next. The interim plan keeps the routes of p, but
+// already drops the backends that next removes, and enforces the access control that next adds. A request that both p
+// and next can serve never fails during the switch. The second phase, Publish, then installs next.
 func (p *Plan) Withdraw(next *Plan) *Plan {
 	// If the routes differ, lookups in the interim plan also consult next, to find the added access control.
 	interim := *p
@@ -23,8 +23,8 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 			return
 		}
 
-		// Remove the old backends, unless that would empty a pool whose requests can be served after Publish. That is
-		// possible if the pool gets new backends, or if the routes change.
+		// Drop the removed backends now, unless no backend would be left and next can still serve the pool's requests. next
+		// may serve them with new backends, or with different routes.
 		remaining := old.intersectBackends(updated)
 		staysUnavailable := !updated.Ready() && interim.upcoming == nil
 		if len(remaining.Backends) > 0 || staysUnavailable {
@@ -34,9 +34,9 @@ func (p *Plan) Withdraw(next *Plan) *Plan {
 	return &interim
 }
 
-// interimRule returns the rule for a request between the Withdraw and Publish phases of an update. current is the
-// request's rule before the update. next is its rule afterwards, or nil if it has none. The current backends never get
-// less protection than the current rule gives them.
+// interimRule returns the rule for a request while the plan from Withdraw is in use. current is the request's rule
+// before the update. next is its rule afterwards, or nil if it has none. The result never protects the current backends
+// less than current does.
 func interimRule(current, next *table.Rule) *table.Rule {
 	switch {
 	case next == nil:
@@ -45,7 +45,7 @@ func interimRule(current, next *table.Rule) *table.Rule {
 		return current
 	case next.BlocksAll() || current.SamePools(next):
 		return next // next needs no new pool, so it can be used at once
-	case current.FailsClosed() || !next.AtLeastAsStrict(current): // the access control of next could be weaker
+	case current.FailsClosed() || !next.AtLeastAsStrict(current): // never weaken the current access control
 		return current
 	}
 
@@ -58,8 +58,8 @@ func interimRule(current, next *table.Rule) *table.Rule {
 	return &combined
 }
 
-// interimPassthroughRule is like interimRule for the TLS passthrough rule of a host. next is the host after Publish, and
-// may be nil. If next terminates TLS in order to restrict access, passthrough stops at once.
+// interimPassthroughRule is like interimRule, for the TLS passthrough rule of a host. next is the host after the
+// update, and may be nil. If next has no passthrough rule and restricts access, passthrough stops at once.
 func interimPassthroughRule(current *table.Rule, next *table.Host) *table.Rule {
 	switch {
 	case next == nil:
@@ -83,9 +83,9 @@ func (p *Pool) intersectBackends(other *Pool) *Pool {
 	return &result
 }
 
-// HoldPools returns p, except that the pools of the Services that isHeld selects stay as they are in the published
-// plan. Such a pool gets no backends if the published plan lacks it. isHeld is called only for pools that differ, so
-// the cost is proportional to the change.
+// HoldPools returns a copy of p in which some Services keep the backends that they have in published. isHeld selects
+// those Services. If published has no pool for such a Service, the pool gets no backends. isHeld is called only for
+// pools that differ, so the cost is proportional to the change.
 func (p *Plan) HoldPools(isHeld func(model.ServiceName) bool, published *Plan) *Plan {
 	if isHeld == nil {
 		return p

@@ -42,14 +42,14 @@ type Plan struct {
 	snapshot         *model.Snapshot
 	addressRoutes                             // the routes at the shared address, and the ports of Gateways
 	dedicatedClasses map[string]addressRoutes // the routes of each class that has a dedicated address
-	viewClass        string                   // set only in the result of ClassView
+	viewClass        string                   // in a result of ClassView, the class that it shows
 	gateways         *gateway.Compiled
 	pools            model.OrderedMap[table.PoolName, *Pool]
 	poolRefs         poolRefCounts
 	internalPorts    internalPortSet
 	nodeAddrs        map[netip.Addr]bool // the addresses of all nodes, on which the proxies listen
-	ingressVersion   int                 // see IngressVersion
-	upcoming         *Plan               // the upcoming plan; set only by Withdraw, if its table differs
+	ingressVersion   int                 // increases when Ingresses or their problems change
+	upcoming         *Plan               // set by Withdraw: the next plan, if its routes differ
 }
 
 // New returns the plan for a snapshot, from the point of view of the snapshot's node.
@@ -110,7 +110,6 @@ func (p *Plan) Next(s *model.Snapshot) *Plan {
 	return &next
 }
 
-// markServicePoolsStale adds all pools of a Service to stale.
 func (p *Plan) markServicePoolsStale(service model.ServiceName, stale map[table.PoolName]bool) {
 	for name := range p.pools.From(table.PoolName{Service: service}) {
 		if name.Service != service {
@@ -131,7 +130,7 @@ func (p *Plan) replanPool(name table.PoolName) {
 	pool := planPool(name, p.snapshot).excludeProxyBackends(p.nodeAddrs)
 	p.pools = p.pools.Set(name, pool)
 
-	// The problems of a pool are also problems of its Ingresses, so a change must advance IngressVersion.
+	// An Ingress reports the problems of its pools. So advance ingressVersion if the pool's problem has changed.
 	servesIngresses := !p.Empty() || len(p.dedicatedClasses) > 0
 	if servesIngresses && (old == nil || old.Problem.OrZero() != pool.Problem.OrZero()) {
 		p.ingressVersion++

@@ -18,17 +18,17 @@ type Pool struct {
 	Backends []*model.Backend // the backends for new requests, sorted by address
 	External ExternalAddr     // used instead of Backends for an ExternalName Service or a proxy_pass host
 	Excluded []model.ExcludedBackend
-	Verdict  model.Verdict  // the result of model.Select
+	Verdict  model.Verdict  // whether traffic is forwarded to the backends or refused
 	Problem  *model.Finding // why there are no backends, if the cause is configuration rather than pods
 
-	canaryProblem *model.Finding // Problem, reworded for a canary
+	canaryProblem *model.Finding // like Problem, but says that requests go to the main Ingress instead
 }
 
 // Ready reports whether the pool has at least one backend or an external address.
 func (p *Pool) Ready() bool { return len(p.Backends) > 0 || p.External != ExternalAddr{} }
 
-// Frontend returns the pool's port of svc as a frontend without an address. It returns nil if p is nil, or if svc has
-// no such TCP port.
+// Frontend returns a frontend with only the port name and protocol that the pool uses in svc. It returns nil if p is
+// nil, or if svc has no such TCP port.
 func (p *Pool) Frontend(svc *model.Service) *model.Frontend {
 	if p == nil {
 		return nil
@@ -45,9 +45,9 @@ const (
 	requestsFallBackText = "go to the backend of the main Ingress" // for a canary
 )
 
-// setProblem records why the pool has no backends, in one wording for ordinary backends and one for canaries. If format
-// describes what happens to requests, it must use the phrase requestsFailText, which is replaced for canaries. A missing
-// Service or port is marked as shared, because ingress-nginx responds in the same way.
+// setProblem records why the pool has no backends. It also derives the message for canaries, by replacing
+// requestsFailText in format with requestsFallBackText. A missing Service or port is marked as Shared, which means that
+// ingress-nginx has the same problem.
 func (p *Pool) setProblem(code model.Code, format string, args ...any) {
 	problem := code.Findingf(format, args...).CausedBy("Service", p.Name.Service).SharedIf(code != model.BackendInvalid)
 	p.Problem = new(problem)
@@ -57,7 +57,6 @@ func (p *Pool) setProblem(code model.Code, format string, args ...any) {
 	p.canaryProblem = &problem
 }
 
-// problemFor returns the pool's problem, worded for a canary if isCanary is true.
 func (p *Pool) problemFor(isCanary bool) *model.Finding {
 	if isCanary {
 		return p.canaryProblem
@@ -103,10 +102,10 @@ func planPoolForProtocol(name table.PoolName, protocol model.Protocol, s *model.
 }
 
 // selectBackends chooses the backends that the node's dataplane would use for the Service's ClusterIP, respecting its
-// internal traffic policy. Headless Services work too. With two IP families it uses the first one that has backends,
-// because both have the same pods.
+// internal traffic policy. Headless Services work too. For a dual-stack Service, it uses the first IP family that has
+// backends, because both families have the same pods.
 //
-// A node without a name means that the proxy runs in a pod. It then serves all nodes, so like ingress-nginx it uses the
+// If node has no name, the proxy runs in a pod and serves the whole cluster. Like ingress-nginx, it then uses the
 // backends on all nodes.
 func (p *Pool) selectBackends(svc *model.Service, port *model.Port, node *model.Node) {
 	for _, addr := range addrPerFamily(svc) {
@@ -117,7 +116,7 @@ func (p *Pool) selectBackends(svc *model.Service, port *model.Port, node *model.
 			PortName: port.Name,
 		}
 		if node != nil && node.Name == "" {
-			frontend.Kind = model.LoadBalancer // no traffic policy applies to this kind from inside the cluster
+			frontend.Kind = model.LoadBalancer // select from all nodes, ignoring internalTrafficPolicy
 		}
 
 		p.setSelection(model.Select(svc, frontend, node, model.Inside))
@@ -147,7 +146,7 @@ type Ports struct{ HTTP, HTTPS uint16 }
 // DefaultPorts are the ports that clients use when a URL has none.
 var DefaultPorts = Ports{HTTP: 80, HTTPS: 443}
 
-// IngressPort returns the table's number for the Ingress port with or without TLS.
+// IngressPort returns the port number that the route table uses for Ingresses: 443 with TLS, and 80 without.
 func IngressPort(tls bool) uint16 {
 	if tls {
 		return ingress.HTTPSPort
@@ -155,8 +154,9 @@ func IngressPort(tls bool) uint16 {
 	return ingress.HTTPPort
 }
 
-// excludeProxyBackends excludes backends that are Ingress proxies themselves, because requests to them would loop forever. It
-// also rejects an external address that is a reserved target port of a node. It modifies and returns p.
+// excludeProxyBackends removes the backends that are Ingress proxies themselves, because requests to them would loop
+// forever. It also rejects an external address that is one of the proxies' target ports on a node. It modifies and
+// returns p.
 func (p *Pool) excludeProxyBackends(nodeAddrs map[netip.Addr]bool) *Pool {
 	// externalIP is the zero address if the external host is a name, or if there is none.
 	externalIP, _ := netip.ParseAddr(strings.TrimSuffix(p.External.Host, "."))

@@ -27,7 +27,8 @@ func (p *Plan) Findings(name model.IngressName) model.Findings {
 			continue
 		}
 
-		// An ExternalName that is an IP address works only in minato. poolName.Host is set for a proxy_pass instead.
+		// Warn if an ExternalName Service points to an IP address, which ingress-nginx does not support. A pool with
+		// poolName.Host set comes from proxy_pass, not from an ExternalName.
 		_, err := netip.ParseAddr(pool.External.Host)
 		externalNameIsIP := err == nil && poolName.Host == ""
 		if externalNameIsIP && ing.TakenOver {

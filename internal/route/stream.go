@@ -29,7 +29,7 @@ func (p *Plan) Streams(last []*Stream) []*Stream {
 			stream := Stream{Stream: spec, Class: class, service: p.snapshot.Service(spec.Service), node: p.snapshot.Node}
 			// Reuse the stream at the same position in last, if it was planned from the same inputs.
 			if i := len(streams); i < len(last) {
-				stream.Pool = last[i].Pool // borrow the old pool, so that the comparison covers only the inputs
+				stream.Pool = last[i].Pool // copy the old pool, so that == below compares only the other fields
 				if stream == *last[i] {
 					streams = append(streams, last[i])
 					continue

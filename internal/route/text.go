@@ -116,11 +116,11 @@ func RuleAttributes(host *table.Host, rule *table.Rule) []string {
 	return redact.Texts(attrs)
 }
 
-// plainHTTPAttribute describes whether a rule redirects or serves plain HTTP. It returns "" if that is not worth
-// showing.
+// plainHTTPAttribute returns "http=308" (or another status) if a rule redirects plain HTTP to HTTPS, and "http=served"
+// if the redirect is turned off. Otherwise it returns "".
 func plainHTTPAttribute(host *table.Host, rule *table.Rule) string {
 	if rule.Policy.StaticResponse != nil || rule.Passthrough {
-		return "" // the protocol makes no difference
+		return "" // the rule treats HTTP and HTTPS alike, or serves no HTTP
 	}
 
 	mode := rule.Policy.HTTPSRedirect
@@ -134,8 +134,8 @@ func plainHTTPAttribute(host *table.Host, rule *table.Rule) string {
 	return ""
 }
 
-// secondaryBackends returns the backends that receive some requests of a rule, apart from the one that Rule.String
-// shows.
+// secondaryBackends returns the backends that get a share of a rule's requests besides the main backend, such as a
+// canary.
 func secondaryBackends(rule *table.Rule) []table.Backend {
 	var backends []table.Backend
 	total := rule.TotalWeight()

@@ -24,7 +24,8 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 		security = &model.HostTLS{}
 	}
 
-	// A host with rules uses the settings of its own class. Rules without a host do not make a name known.
+	// Use the TLS options of the host's own class. If the name matches only rules without a host, or none, use the options
+	// of the port's class.
 	class := port.Controller
 	isKnownHost := host != nil && host.Name != ""
 	if isKnownHost {
@@ -41,7 +42,6 @@ func (p *Plan) TLSOptions(number uint16, sni string) (options model.TLSOptions, 
 	return options, security.ClientAuth
 }
 
-// hostTLSSettings returns host.TLSSettings, or nil if host is nil.
 func hostTLSSettings(host *table.Host) *model.HostTLS {
 	if host == nil {
 		return nil
@@ -49,8 +49,8 @@ func hostTLSSettings(host *table.Host) *model.HostTLS {
 	return host.TLSSettings
 }
 
-// interimTLSSettings returns the TLS settings of a host between Withdraw and Publish. Client certificates are requested
-// as soon as either plan requests them. Both arguments may be nil.
+// interimTLSSettings returns the TLS settings of a host while the plan from Withdraw is in use. Client certificates are
+// requested as soon as the current or the next settings request them. Both arguments may be nil.
 func interimTLSSettings(current, next *model.HostTLS) *model.HostTLS {
 	if !requestsClientCertificate(current) && requestsClientCertificate(next) {
 		return next
