@@ -7,8 +7,9 @@ import (
 	"minato/internal/model"
 )
 
-// findAliasOwner returns the Ingress whose server-alias annotation makes this host an alias. It returns nil if the host has
-// rules of its own, or is a redirect. Among several candidates, it picks the one whose main host nginx reads first.
+// findAliasOwner returns the Ingress whose server-alias annotation lists this host. It returns nil if the host has
+// rules of its own, or is a "www." redirect. If several Ingresses list the host, it picks the one whose server block
+// nginx would read first.
 func findAliasOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 	var owner *model.Ingress
 	for _, ing := range ingresses {
@@ -44,9 +45,9 @@ func aliasKeys(ing *model.Ingress, key string) []string {
 	return keys
 }
 
-// addAlias makes h an alias of the main host of owner, the Ingress with the server-alias annotation. The alias gets the
-// rules of all Ingresses of the main host, including their access control. If owner may not use the main host, the
-// alias gets only the rules of owner's namespace.
+// addAlias makes h an alias of another host, the main host. owner is the Ingress with the server-alias annotation. The
+// alias gets the rules and access control of all Ingresses for the main host. If another namespace owns the main host,
+// the alias gets only the rules from owner's namespace.
 func (h *hostBuilder) addAlias(
 	owner *model.Ingress, ingresses []*model.Ingress, ingressesForHost func(key string) []*model.Ingress,
 ) {
@@ -58,7 +59,7 @@ func (h *hostBuilder) addAlias(
 		})
 	}
 
-	// Compile the main host once more, and take over its rules.
+	// Compile the main host again, and copy its rules to the alias.
 	main := newHostBuilder(mainKey)
 	main.variant = h.variant
 	main.addIngresses(mainIngresses, ingressesForHost) // does not recurse further: the main host is never an alias
@@ -70,7 +71,8 @@ func (h *hostBuilder) addAlias(
 		r.MainHost = main.hostname
 	}
 
-	// Every Ingress may supply a certificate for the alias, but only owner decides which host it stands for.
+	// Any Ingress may supply a certificate for the alias. But if an Ingress uses the alias for a different main host than
+	// owner does, tell it that its alias has no effect.
 	for _, ing := range ingresses {
 		h.addCertificate(ing)
 		if hasRulesForHost(ing, h.key) && ing.AliasedHost() != owner.AliasedHost() {
@@ -80,12 +82,14 @@ func (h *hostBuilder) addAlias(
 	}
 
 	// Without a certificate of its own, the alias uses that of the main host, if it covers the alias.
-	if main.certificates != nil && main.certificates.Certificate != nil && main.certificates.Certificate.Covers(h.hostname) {
+	if main.certificates != nil && main.certificates.Certificate != nil &&
+		main.certificates.Certificate.Covers(h.hostname) {
 		h.certificates = cmp.Or(h.certificates, main.certificates)
 	}
 }
 
-// mayAliasAllRules reports whether an alias of owner may expose the main host's rules from all namespaces.
+// mayAliasAllRules reports whether the server-alias of the Ingress owner may serve the rules that other namespaces have
+// for the main host.
 func mayAliasAllRules(owner *model.Ingress, mainKey string, mainIngresses []*model.Ingress) bool {
 	if mainKey == "" && !owner.SharesHosts {
 		return false

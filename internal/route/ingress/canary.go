@@ -15,13 +15,13 @@ type CanaryPath struct {
 	Host string
 	model.IngressPath
 	MainIngress model.IngressName
-	// SameBackend is true if the main Ingress has the same backend, so the path has no effect. Argo Rollouts and Flagger
-	// copy whole rules into a canary, and rename only the Service that they release.
+	// SameBackend is true if the main Ingress has the same backend, so the path has no effect. This is common: Argo
+	// Rollouts and Flagger copy all paths into the canary, and change only the Service that is being rolled out.
 	SameBackend bool
 }
 
-// CanaryPaths returns the paths of a canary that split or copy a rule of a main Ingress, grouped by host in the order
-// of its rules. It omits paths that have a finding. The result is empty if ing is not a canary.
+// CanaryPaths returns the paths of the canary ing that match a path of a main Ingress, grouped by host in rule order.
+// It omits the paths that were rejected with a finding. The result is empty if ing is not a canary.
 func (c *Compiled) CanaryPaths(ing *model.Ingress) []CanaryPath {
 	if !isCanary(ing) {
 		return nil
@@ -88,8 +88,8 @@ func (h *hostBuilder) addCanaries(ingresses []*model.Ingress) {
 		return
 	}
 
-	// Copies are detected from the specs rather than the compiled rules, because the original path may have lost its
-	// rule to an older Ingress.
+	// Index the paths of the main Ingresses, to recognize canary paths that merely copy one. Use the specs for this,
+	// because a path has no compiled rule if an older Ingress has the same path.
 	originals := map[namespacedPath]model.IngressName{}
 	for _, ing := range ingresses {
 		if isCanary(ing) {
@@ -107,7 +107,6 @@ func (h *hostBuilder) addCanaries(ingresses []*model.Ingress) {
 	}
 }
 
-// pathsForHost returns the paths that an Ingress has for this host.
 func (h *hostBuilder) pathsForHost(ing *model.Ingress) []model.IngressPath {
 	var paths []model.IngressPath
 	for _, rule := range ing.Rules {
@@ -138,8 +137,8 @@ func (h *hostBuilder) addCanary(canary *model.Ingress, originals map[namespacedP
 	}
 }
 
-// addCanaryPath gives a canary a share of the main Ingress's requests for one path, or adds a finding that says why it
-// cannot. Both Ingresses must be in the same namespace, or the canary could steal another tenant's traffic.
+// addCanaryPath sends a share of one path's requests to a canary, or adds a finding if that is not possible. The canary
+// and the main Ingress must be in the same namespace. Otherwise the canary could steal another tenant's traffic.
 func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPath) {
 	main, valid := h.findMainRule(canary, path)
 	if !valid {
@@ -153,11 +152,12 @@ func (h *hostBuilder) addCanaryPath(canary *model.Ingress, path model.IngressPat
 
 	mainName := main.Source.ObjectName
 	pool := PoolName(canary, path.Backend, main.Policy.Upstream)
-	// Copy the backend TLS settings, so that the pools can be compared. The rules of an alias already have them.
+	// If this host is an alias, the main pool already has backend TLS settings. Copy them, so that the two pools can be
+	// compared below.
 	pool.Upstream.TLS = main.FirstPool().Upstream.TLS
 
 	switch {
-	case pool == main.FirstPool(): // same backend: a copy of the main path that is spelled differently
+	case pool == main.FirstPool(): // the same backend as the main Ingress, only written differently
 		h.recordCanary(canary, CanaryPath{IngressPath: path, MainIngress: mainName, SameBackend: true})
 	case len(main.Backends) > 1:
 		h.addFinding(canary.Name, model.CanaryUnused.Findingf(
@@ -215,7 +215,6 @@ func (h *hostBuilder) findMainRule(canary *model.Ingress, path model.IngressPath
 	return h.ruleWithMatch(canaryRule.Match), true
 }
 
-// recordCanary stores a canary's path for Compiled.CanaryPaths.
 func (r *hostReport) recordCanary(canary *model.Ingress, path CanaryPath) {
 	if r.canaryPaths == nil {
 		r.canaryPaths = map[model.IngressName][]CanaryPath{}
@@ -224,9 +223,9 @@ func (r *hostReport) recordCanary(canary *model.Ingress, path CanaryPath) {
 	r.canaryPaths[canary.Name] = append(r.canaryPaths[canary.Name], path)
 }
 
-// splitWithCanary gives a canary its weighted share of the main rule. It also adds rules for the requests that select a
-// version by header or cookie. Those rules list both backends too, because a client with a session stays on its
-// endpoint.
+// splitWithCanary gives a canary its weighted share of the main rule's requests. It also adds rules for
+// canary-by-header and canary-by-cookie. Those rules list both backends, one with weight 0, so that session affinity
+// can keep a client on its endpoint.
 func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool table.PoolName) {
 	config := canary.Canary
 	mainPool := main.FirstPool()
@@ -255,8 +254,8 @@ func (s *ruleSet) splitWithCanary(main *ruleBuilder, canary *model.Ingress, pool
 	}
 	main.Backends = backends(min(config.Weight, total))
 
-	// addOverride adds a copy of the main rule for requests that meet a condition. With the weight total, all of them go
-	// to the canary; with 0, none does.
+	// addOverride adds a copy of the main rule for the requests that meet a condition. A canaryWeight of total sends all
+	// of them to the canary, and 0 sends none.
 	addOverride := func(condition table.Condition, canaryWeight int) {
 		override := *main
 		override.Conditions = []table.Condition{condition}

@@ -9,8 +9,9 @@ import (
 	"minato/internal/route/table"
 )
 
-// addCertificate adds the certificate that an Ingress configures for the host, unless an older one already applies to its
-// namespace. A certificate that does not cover the host is replaced by the default certificate.
+// addCertificate adds the certificate that an Ingress configures for the host. It does nothing if an older Ingress's
+// certificate already applies to that namespace. If the certificate does not cover the host, the default certificate is
+// used instead.
 func (h *hostBuilder) addCertificate(ing *model.Ingress) {
 	entry := findTLSEntry(ing, h.key)
 	if entry == nil {
@@ -27,7 +28,7 @@ func (h *hostBuilder) addCertificate(ing *model.Ingress) {
 		tls.Secret = ing.Name.Namespace + "/" + entry.Secret
 	}
 
-	terminatesTLS := h.passthrough == nil // otherwise clients see the backend's certificate
+	terminatesTLS := h.passthrough == nil // with passthrough, clients see the backend's certificate
 	cert := entry.Certificate
 	if terminatesTLS && cert != nil && h.key != "" && !cert.Covers(h.hostname) {
 		tls.Certificate = nil

@@ -60,7 +60,7 @@ func (h *hostBuilder) addClassDefaultBackend(rules []ingressRule) {
 
 	service := oldest.TakenOverConfig.Flags.DefaultBackend
 	if service.Name == "" {
-		if h.hostname != "" { // rules without a host may belong to any class
+		if h.hostname != "" { // skip rules without a host, because they may belong to several classes
 			h.notFoundRule = notFoundRule(oldest, h.hostname)
 		}
 		return
@@ -89,17 +89,17 @@ func notFoundRule(ing *model.Ingress, host string) *ruleBuilder {
 		Snippet:         policy.Snippet,
 		Limits:          policy.Limits,
 	}
-	// If the Ingress fails closed, its access control is incomplete, so the 404 is sent without any.
+	// An Ingress that fails closed has incomplete access control. Send its 404 without any access checks.
 	if !r.FailsClosed() {
 		r.Policy.Access = policy.Access
 	}
 
-	r.FailClosedReason = "" // there is no backend to protect
+	r.FailClosedReason = "" // send the 404 even if the Ingress fails closed, because no backend is exposed
 	return r
 }
 
-// classDefaultBackendRule returns the rule that sends all unmatched requests to the default backend of a class. It returns nil if
-// class is nil or has no default backend.
+// classDefaultBackendRule returns the rule that sends all unmatched requests to the default backend of a class. It
+// returns nil if class is nil or has no default backend.
 func classDefaultBackendRule(class *model.ProxyConfig) *table.Rule {
 	if class == nil || class.Flags.DefaultBackend.Name == "" {
 		return nil

@@ -24,10 +24,10 @@ type hostBuilder struct {
 
 	variant           pathVariant
 	locationOwners    map[nginxLocation]*model.Ingress // nil unless all rules come from ingress-nginx
-	catchAllIngress   *model.Ingress                   // see findCatchAll
-	displacedRootRule *ruleBuilder                     // the first rule for "/" that lost its path to catchAll
+	catchAllIngress   *model.Ingress                   // the Ingress with a default backend and no rules, or nil
+	displacedRootRule *ruleBuilder                     // the first rule for "/" that catchAllIngress has replaced
 
-	// These fields are set only for a partition.
+	// These fields are set only when compiling one namespace's rules without a host; see compilePartitions.
 	classUsesRegex    bool           // the class treats all paths as regular expressions
 	sharedTLSSettings *model.HostTLS // TLS handshake settings that an older namespace has chosen, or nil
 }
@@ -63,7 +63,7 @@ func (h *hostBuilder) build() *table.Host {
 		HostPattern:        patternForKey(h.key),
 		TLS:                h.certificates,
 		TLSSettings:        h.tlsSettings,
-		FallThrough:        !h.hasRules, // with only a certificate, a less specific host serves the requests
+		FallThrough:        !h.hasRules, // a host with only a certificate passes requests on, e.g. to a wildcard
 		ServerBlock:        h.serverBlock,
 		OwnerNamespace:     h.ownerNamespace,
 		OtherNamespacesTLS: h.otherNamespacesCertificates,
@@ -150,8 +150,8 @@ func (r ingressRule) usesRegex() bool {
 	})
 }
 
-// collectRules returns the rules for a host that is not an alias. It drops server-alias rules with a finding, and drops
-// "www." redirects if any Ingress names the host directly.
+// collectRules returns the Ingress rules for a host that is not an alias. A server-alias for this host has no effect,
+// and gets a finding. A "www." redirect is dropped if any Ingress has its own rule for the host.
 func (h *hostBuilder) collectRules(ingresses []*model.Ingress) []ingressRule {
 	var rules []ingressRule
 	namedDirectly := false
@@ -199,13 +199,15 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	if useRegex && !h.adjustRegexPath(r, path) {
 		return
 	}
-	// An Ingress with only a default backend takes "/" away. Keep the lost rule, because rankPartitions needs its rank.
+	// In ingress-nginx, an Ingress with only a default backend replaces the path "/" of rules without a host. Remember the
+	// replaced rule, because the default backend inherits its rank in rankPartitions.
 	if isRootPrefix(path) && h.yieldsToCatchAll(ing) {
 		h.displacedRootRule = cmp.Or(h.displacedRootRule, r)
 		return
 	}
 
-	// RE2 cannot compile this expression, so try the backtracking engine. A host may have only a few of those.
+	// Package regexp cannot compile this expression, so try the backtracking engine. Each host may use that engine for
+	// only a few expressions.
 	if useRegex && r.Regexp == nil {
 		h.backtrackingRegexCount++
 		withinLimit := h.backtrackingRegexCount <= pcre.MaxBacktracking
@@ -215,7 +217,8 @@ func (h *hostBuilder) addPath(ing *model.Ingress, path model.IngressPath, useReg
 	if problem != "" {
 		h.addFinding(ing.Name, model.ValueInvalid.Findingf("path %q of %s matches no request: %s",
 			path.Path, h.describeHost(), problem))
-		// Keep a protected rule despite its invalid path. Otherwise an unprotected rule would get its requests.
+		// If the rule has access control, keep it although its path is invalid. Otherwise its requests could reach a rule
+		// without access control.
 		if !useRegex && r.Path != "" && r.isProtected() {
 			h.add(r)
 		}
@@ -260,8 +263,8 @@ func namesHostDirectly(ing *model.Ingress, key string) bool {
 	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool { return !r.Alias && hostKey(r.Host) == key })
 }
 
-// addResponseForUnmatchedPaths applies the static response or snippet of the host's oldest Ingress to paths without a rule, as
-// ingress-nginx does. Ingresses that have no paths and only redirect rely on this.
+// addResponseForUnmatchedPaths lets the redirect or snippet of the host's oldest Ingress answer the paths that match no
+// rule, as ingress-nginx does. This is how an Ingress without paths can redirect a whole host.
 func (h *hostBuilder) addResponseForUnmatchedPaths(rules []ingressRule) {
 	if len(rules) == 0 || h.hostname == "" || h.defaultRule != nil {
 		return
@@ -279,7 +282,8 @@ func (h *hostBuilder) addResponseForUnmatchedPaths(rules []ingressRule) {
 		r.ErrorPool = nil
 		r.editPolicy(func(p *model.RoutePolicy) {
 			p.StaticResponse = &model.StaticResponse{Status: 404, AfterAccessControl: r.ingress.TakenOver}
-			// A plain 404 needs no access control. Taken-over classes keep it, and so do rules with proxy_pass targets.
+			// Skip access control for a plain 404. Keep it if the class was taken over from ingress-nginx, or if the snippet can
+			// forward requests with proxy_pass.
 			if !r.ingress.TakenOver && len(p.Snippet.ProxyPasses) == 0 {
 				p.Access = nil
 			}
@@ -290,8 +294,9 @@ func (h *hostBuilder) addResponseForUnmatchedPaths(rules []ingressRule) {
 	h.add(r)
 }
 
-// addSlashRedirects redirects "/path" to "/path/" where only the latter has a rule, as nginx does. The Ingress API
-// specifies otherwise for the types Exact and Prefix, so these are redirected only in classes that were taken over.
+// addSlashRedirects redirects "/path" to "/path/" if only "/path/" has a rule, as nginx does. For the path types Exact
+// and Prefix, that contradicts the Ingress API. So those types are redirected only in classes taken over from
+// ingress-nginx.
 func (h *hostBuilder) addSlashRedirects(rules []ingressRule) {
 	for _, rule := range rules {
 		for _, path := range rule.Paths {
@@ -302,7 +307,6 @@ func (h *hostBuilder) addSlashRedirects(rules []ingressRule) {
 	}
 }
 
-// addSlashRedirect adds the redirect for one path, if that path ends in a slash.
 func (h *hostBuilder) addSlashRedirect(ing *model.Ingress, originalPath string) {
 	const keepTrailingSlash = true
 	withSlash, err := table.NormalizeRulePath(originalPath, keepTrailingSlash)

@@ -39,7 +39,7 @@ import (
 	"minato/internal/route/table"
 )
 
-// The table's numbers for the two ports that all Ingresses share. The proxy may listen on different ports.
+// The route table always uses these port numbers for Ingresses, even if the proxy listens on other ports.
 const (
 	HTTPPort  uint16 = 80
 	HTTPSPort uint16 = 443
@@ -55,8 +55,8 @@ type Compiled struct {
 	hosts              table.HostMap[*table.Host]
 	claimsByHost       model.OrderedMap[string, *hostClaims] // keyed by hostKey
 	reportsByHost      model.OrderedMap[string, *hostReport] // keyed by hostKey
-	servedIngressCount int                                   // number of served Ingresses, not counting canaries
-	servedCountByClass map[string]int                        // servedIngressCount for each class that was taken over
+	servedIngressCount int                                   // not counting canaries
+	servedCountByClass map[string]int                        // only for classes taken over from ingress-nginx
 	passthroughCount   int                                   // number of hosts with TLS passthrough
 }
 
@@ -113,8 +113,8 @@ func (c *Compiled) updateHost(key string) HostChange {
 	return HostChange{Old: old, New: host}
 }
 
-// compileHost compiles a host from the Ingresses that name it. If ingress-nginx interprets any of their paths
-// differently from minato, it compiles the host a second time with minato's own interpretation, the native variant.
+// compileHost compiles a host from the Ingresses that name it. If that applied a path quirk of ingress-nginx, the host
+// is compiled a second time without the quirks; see pathVariant.
 func (c *Compiled) compileHost(key string, ingresses []*model.Ingress) (*table.Host, *hostReport) {
 	host, report := c.compileVariant(key, ingresses, variantNginx)
 	slices.SortFunc(report.poolUses, poolUse.compareByIngress)
@@ -126,7 +126,7 @@ func (c *Compiled) compileHost(key string, ingresses []*model.Ingress) (*table.H
 	return host, report
 }
 
-// compileVariant compiles a host with one interpretation of its paths.
+// compileVariant compiles a host either with or without the path quirks of ingress-nginx.
 func (c *Compiled) compileVariant(
 	key string, ingresses []*model.Ingress, variant pathVariant,
 ) (*table.Host, *hostReport) {
@@ -159,7 +159,7 @@ func (c *Compiled) updateClaims(changes []model.IngressChange) map[string]bool {
 		c.adjustCounts(change.Old, -1)
 	}
 
-	// An alias has the rules of its main host, so it must be recompiled too.
+	// A server-alias copies the rules of its main host. So recompile the aliases of each changed host too.
 	for _, key := range slices.Collect(maps.Keys(dirty)) {
 		for _, ing := range c.ingressesForHost(key) {
 			for _, alias := range aliasKeys(ing, key) {
@@ -202,7 +202,7 @@ func (c *Compiled) setClaims(key string, ingresses []*model.Ingress) {
 	}
 }
 
-// adjustCounts adds delta to the counters that include ing, which may be nil.
+// adjustCounts adds delta to the counts of served Ingresses, unless ing is nil, unserved or a canary.
 func (c *Compiled) adjustCounts(ing *model.Ingress, delta int) {
 	if ing == nil || !ing.Served || isCanary(ing) {
 		return
@@ -213,12 +213,12 @@ func (c *Compiled) adjustCounts(ing *model.Ingress, delta int) {
 	}
 }
 
-// HasOnlyClass reports whether all served Ingresses belong to class, which must have been taken over.
+// HasOnlyClass reports whether all served Ingresses belong to class. It works only for a class taken over from
+// ingress-nginx.
 func (c *Compiled) HasOnlyClass(class string) bool {
 	return c.servedCountByClass[class] == c.servedIngressCount
 }
 
-// countPassthrough returns 1 if host exists and uses TLS passthrough, and 0 otherwise.
 func countPassthrough(host *table.Host) int {
 	if host != nil && host.Passthrough != nil {
 		return 1

@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// This file tells the owners of taken-over Ingresses where minato behaves differently from ingress-nginx.
+// This file adds findings that tell the owner of an Ingress where minato behaves differently from ingress-nginx.
 
 // reportNginxDifference adds a finding if ing comes from ingress-nginx. format describes what ingress-nginx would do.
 func (r *hostReport) reportNginxDifference(ing *model.Ingress, format string, args ...any) {
@@ -66,8 +66,8 @@ func (h *hostBuilder) reportAliasDifferences(rules []ingressRule) {
 	}
 }
 
-// reportCatchAllDifferences adds a finding for each path "/" without a host that ingress-nginx would send to the
-// default backend of another namespace.
+// reportCatchAllDifferences adds a finding for each rule without a host that has the path "/", if another namespace has
+// an Ingress with only a default backend. ingress-nginx would send the requests for "/" to that default backend.
 func (h *hostBuilder) reportCatchAllDifferences(ingresses []*model.Ingress) {
 	catchAll := findCatchAll(ingresses)
 	for _, rule := range h.collectRules(ingresses) {

@@ -25,8 +25,8 @@ const (
 // isFromNginx reports whether the class of an Ingress was taken over from ingress-nginx.
 func isFromNginx(ing *model.Ingress) bool { return ing.TakenOver && !ing.FromOtherController }
 
-// tryEmulateNginx reports whether to apply a quirk of ingress-nginx to an Ingress. If so, it marks the host as needing a
-// native variant, so call it only once the quirk is known to make a difference.
+// tryEmulateNginx reports whether a quirk of ingress-nginx applies to an Ingress. If so, the host must also be compiled
+// a second time without quirks. To avoid that cost, call it only if the quirk changes the result.
 func (h *hostBuilder) tryEmulateNginx(ing *model.Ingress) bool {
 	if !isFromNginx(ing) || h.variant == variantNative {
 		return false
@@ -35,7 +35,6 @@ func (h *hostBuilder) tryEmulateNginx(ing *model.Ingress) bool {
 	return true
 }
 
-// effectivePathType returns the type with which a path of an Ingress is matched.
 func (h *hostBuilder) effectivePathType(ing *model.Ingress, path model.IngressPath, useRegex bool) model.PathType {
 	if path.Type == model.PathStringPrefix && path.Path != "/" && !useRegex && h.tryEmulateNginx(ing) {
 		return model.PathPrefix
@@ -50,7 +49,6 @@ type nginxLocation struct {
 	exact bool
 }
 
-// rootLocation is the prefix location "/".
 var rootLocation = nginxLocation{path: "/"}
 
 func nginxLocationOf(path model.IngressPath) nginxLocation {
@@ -63,11 +61,11 @@ func (h *hostBuilder) mayUseLocation(ing *model.Ingress, loc nginxLocation) bool
 	return owner == nil || owner == ing
 }
 
-// applyNginxOrder sorts the rules that come from ingress-nginx as that controller would. If the host has no other
-// rules, it also decides which Ingress owns each location.
+// applyNginxOrder sorts the rules that come from ingress-nginx as that controller would. If all rules come from
+// ingress-nginx, it also records which Ingress owns each location.
 //
-// It returns whether the host's paths are regular expressions. nativeRegex is minato's own answer. The answer of
-// ingress-nginx can differ, because it considers only the Ingresses that own a location.
+// It returns whether the host's paths are regular expressions. nativeRegex says whether they would be in minato's own
+// classes. ingress-nginx may decide differently, because it ignores use-regex on an Ingress that owns no location.
 func (h *hostBuilder) applyNginxOrder(rules []ingressRule, nativeRegex bool) (useRegex bool) {
 	h.sortNginxRules(rules)
 
@@ -102,11 +100,11 @@ func (h *hostBuilder) sortNginxRules(rules []ingressRule) {
 	}
 }
 
-// assignLocations gives each location to the Ingress of the first rule that has its path.
+// assignLocations records the owner of each nginx location: the Ingress of the first rule with that path.
 func (h *hostBuilder) assignLocations(rules []ingressRule) {
 	h.locationOwners = map[nginxLocation]*model.Ingress{}
 	if h.key != "" {
-		h.locationOwners[rootLocation] = rules[0].ingress // unless a rule has the path "/"
+		h.locationOwners[rootLocation] = rules[0].ingress // the oldest Ingress owns "/" by default
 	}
 
 	// Go backwards, so that an earlier rule overwrites a later one.
@@ -117,8 +115,8 @@ func (h *hostBuilder) assignLocations(rules []ingressRule) {
 	}
 }
 
-// anyLocationRequiresRegex reports whether the owner of any location asks for regular expressions. It ignores "/" if
-// the catch-all Ingress replaces that location.
+// anyLocationRequiresRegex reports whether the Ingress that owns any nginx location asks for regular expressions. The
+// location "/" does not count if an Ingress with only a default backend replaces it.
 func (h *hostBuilder) anyLocationRequiresRegex() bool {
 	for loc, owner := range h.locationOwners {
 		replaced := h.catchAllIngress != nil && loc == rootLocation
@@ -160,8 +158,8 @@ func isRootPrefix(path model.IngressPath) bool {
 	return path.Path == "/" && path.Type != model.PathExact
 }
 
-// yieldsToCatchAll reports whether an Ingress loses the path "/" without a host to the catch-all Ingress, regardless of
-// their ages. If so, it adds a finding.
+// yieldsToCatchAll reports whether ing loses its path "/" or its default backend to h.catchAllIngress, and adds a
+// finding if so. In ingress-nginx, an Ingress with only a default backend wins even against older Ingresses.
 func (h *hostBuilder) yieldsToCatchAll(ing *model.Ingress) bool {
 	if h.catchAllIngress == nil || h.catchAllIngress == ing || !h.tryEmulateNginx(ing) {
 		return false
@@ -171,9 +169,9 @@ func (h *hostBuilder) yieldsToCatchAll(ing *model.Ingress) bool {
 	return true
 }
 
-// adjustRegexPath emulates two quirks of ingress-nginx on a host with regular expressions. Both apply only if some rule
-// has this path with the type Exact. The exact path "/" then never matches, and a Prefix rule for the same path gets a
-// trailing slash. It returns false if the rule gets no requests.
+// adjustRegexPath emulates two quirks of ingress-nginx. Both apply if the host uses regular expressions, and some rule
+// has this path with the type Exact. First, an Exact path "/" never matches. Second, a Prefix rule for "/path" matches
+// "/path/" instead. adjustRegexPath returns false if the rule gets no requests.
 func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, path model.IngressPath) bool {
 	if h.locationOwners[nginxLocation{path: path.Path, exact: true}] == nil {
 		return true
@@ -193,8 +191,9 @@ func (h *hostBuilder) adjustRegexPath(r *ruleBuilder, path model.IngressPath) bo
 	return true
 }
 
-// attachNativeVariant sets native as the NativeVariant of host, if any of its rules may reject requests. It adds
-// findings for the paths that then behave differently than in ingress-nginx.
+// attachNativeVariant stores native, the host compiled without ingress-nginx's quirks, in host.NativeVariant. That is
+// needed only if a rule of native may reject requests. It adds a finding for each path that is then better protected
+// than in ingress-nginx.
 func (r *hostReport) attachNativeVariant(host, native *table.Host) {
 	r.reportServerBlockConflict(host.ServerBlock, native.ServerBlock)
 	r.mergePassthrough(host, native)
@@ -207,8 +206,8 @@ func (r *hostReport) attachNativeVariant(host, native *table.Host) {
 	}
 }
 
-// reportServerBlockConflict adds a finding if the two variants of a host chose different server snippets, because both
-// then apply. Either block may be nil.
+// reportServerBlockConflict adds a finding if ingress-nginx and minato would choose the server-snippets of different
+// Ingresses for a host. Both snippets then apply. main and native are the two chosen server blocks, and may be nil.
 func (r *hostReport) reportServerBlockConflict(main, native *table.Rule) {
 	if main == nil || native == nil || main.Source == native.Source {
 		return
@@ -221,15 +220,15 @@ func (r *hostReport) reportServerBlockConflict(main, native *table.Rule) {
 		r.describeHost(), main.Source))
 }
 
-// reportWiderProtection adds a finding if a rule protects more requests than it would in ingress-nginx. native is the
-// host as minato's own classes interpret it, and rule is one of its rules. host follows ingress-nginx.
+// reportWiderProtection adds a finding if the access control of rule covers more paths than it would in ingress-nginx.
+// host is compiled with the quirks of ingress-nginx, and native without them. rule belongs to native.
 func (r *hostReport) reportWiderProtection(host, native *table.Host, rule *table.Rule) {
 	// Test two examples: the path itself, and a longer name such as "/adminx" for "/admin".
 	prefix := cmp.Or(rule.Path, "/")
 	for _, example := range []string{prefix, prefix + "x"} {
 		nginxRule := host.Rules.FirstMatch(example, table.DefaultVariables)
 		nativeRule := native.Rules.FirstMatch(example, table.DefaultVariables)
-		// Skip the example unless this rule gets it in minato, and another location gets it in ingress-nginx.
+		// The example shows a difference only if it matches rule without the quirks, and another location with them.
 		if nativeRule != rule || nginxRule == nil || nginxRule.SameLocation(rule) {
 			continue
 		}
@@ -248,17 +247,17 @@ func mayRejectRequests(r *table.Rule) bool {
 	return r.RestrictsAccess() || r.Policy.Snippet.DependsOnRequest() || r.ServerBlock != nil
 }
 
-// mergePassthrough gives host the stricter ssl-passthrough rule of its two variants: host follows ingress-nginx, and
-// native follows minato's own classes. If neither rule is stricter, passthrough fails closed. The choice is made at
-// compile time, because a passthrough connection has no request that could be looked up in both variants.
+// mergePassthrough picks the stricter ssl-passthrough rule of host and native, and stores it in host. host is compiled
+// with the quirks of ingress-nginx, and native without them. If neither rule is stricter, passthrough fails closed. The
+// choice cannot be left to request time, because a passthrough connection has no path to look up.
 func (r *hostReport) mergePassthrough(host, native *table.Host) {
 	mainRule, nativeRule := host.Passthrough, native.Passthrough
 	if mainRule == nil {
 		return
 	}
 
-	// Each rule carries only the access control of its own Service. So rules for different Services can be compared only
-	// if the host restricts nothing.
+	// A passthrough rule includes only the access control of its own Service. So two rules for different Services can be
+	// compared only if no rule of the host restricts access.
 	canCompare := nativeRule == nil ||
 		mainRule.FirstPool().Service == nativeRule.FirstPool().Service ||
 		!slices.ContainsFunc(slices.Concat(host.Rules.All(), native.Rules.All()), mayRejectRequests)

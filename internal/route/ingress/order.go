@@ -13,14 +13,14 @@ import (
 type ruleSet struct {
 	passthrough  *ruleBuilder
 	paths        []*ruleBuilder
-	defaultRule  *ruleBuilder // serves requests that match none of paths
-	serverBlock  *table.Rule  // see table.Host.ServerBlock
-	notFoundRule *ruleBuilder // see table.Host.Unmatched
+	defaultRule  *ruleBuilder // serves the requests that match no path
+	serverBlock  *table.Rule  // runs the server snippets for requests that match no rule
+	notFoundRule *ruleBuilder // applies access control before an unmatched request gets a 404
 	tlsSettings  *model.HostTLS
 
 	pathsByMatch   map[matchKey]*ruleBuilder
-	hasRegex       bool // at least one of paths is a regular expression
-	pathsAreSorted bool // paths is in order of precedence
+	hasRegex       bool // at least one path is a regular expression
+	pathsAreSorted bool
 }
 
 // matchKey is a comparable form of table.Match. Rules with equal keys match the same requests.
@@ -53,7 +53,6 @@ func (s *ruleSet) add(r *ruleBuilder) (existing *ruleBuilder) {
 	return nil
 }
 
-// ruleWithMatch returns the rule with exactly this match, or nil if there is none.
 func (s *ruleSet) ruleWithMatch(m table.Match) *ruleBuilder { return s.pathsByMatch[newMatchKey(m)] }
 
 // sortedPaths returns the path rules in the order in which they are tried.
@@ -85,7 +84,7 @@ func (s *ruleSet) lookupPath(path string) *ruleBuilder {
 // comparePrecedence orders the rules of a host: regular expressions in the order of ingress-nginx, then exact paths,
 // then prefixes from longest to shortest. Among rules for the same path, rules with conditions come first.
 func comparePrecedence(a, b *ruleBuilder) int {
-	// false sorts before true, so passing b first puts the rule that has the property first.
+	// CompareBool sorts false first, so swap the arguments to put rules with conditions first.
 	conditionsFirst := model.CompareBool(len(b.Conditions) > 0, len(a.Conditions) > 0)
 	if a.Type == model.PathRegex && b.Type == model.PathRegex {
 		return cmp.Or(compareNginxPaths(a.OriginalPath, b.OriginalPath), conditionsFirst)

@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// filterByHostOwner returns the Ingresses that may use the host, and reports the others. A host belongs to the namespace
-// of the oldest Ingress that has rules for it. Rules without a host have no owner: every namespace may add its paths.
+// filterByHostOwner returns the Ingresses that may use the host, and adds findings for the rest. A host belongs to the
+// namespace of the oldest Ingress that has rules for it. Rules without a host are allowed in every namespace.
 func (h *hostBuilder) filterByHostOwner(ingresses []*model.Ingress) []*model.Ingress {
 	owner := findHostOwner(h.key, ingresses)
 	if owner == nil {
@@ -29,7 +29,7 @@ func (h *hostBuilder) filterByHostOwner(ingresses []*model.Ingress) []*model.Ing
 			continue
 		}
 
-		if hasRulesForHost(ing, h.key) { // an Ingress that lists the host only in spec.tls claims no requests
+		if hasRulesForHost(ing, h.key) { // no finding if the Ingress lists the host only in spec.tls
 			h.reportRejectedIngress(ing)
 		}
 		// A rejected Ingress may still use its wildcard certificate for the hosts of its own namespace.
@@ -40,8 +40,8 @@ func (h *hostBuilder) filterByHostOwner(ingresses []*model.Ingress) []*model.Ing
 	return allowed
 }
 
-// addOtherNamespaceCertificate keeps the wildcard certificate of an Ingress that may not use the wildcard host, so that it
-// still applies to the hosts of that Ingress's namespace.
+// addOtherNamespaceCertificate keeps the certificate of an Ingress for a wildcard host that another namespace owns. The
+// certificate still serves the matching hosts in the Ingress's own namespace.
 func (h *hostBuilder) addOtherNamespaceCertificate(ing *model.Ingress) {
 	scratch := &hostBuilder{key: h.key, hostReport: h.hostReport, certificates: h.otherNamespacesCertificates}
 	scratch.addCertificate(ing)
@@ -51,7 +51,7 @@ func (h *hostBuilder) addOtherNamespaceCertificate(ing *model.Ingress) {
 // findHostOwner returns the oldest Ingress with rules for a host, or nil if there is none. It ignores canaries. An
 // alias counts only if no Ingress names the host directly.
 func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
-	// The first pass looks at direct rules, and the second at aliases.
+	// First look for an Ingress with a rule for the host, then for one that has the host as an alias.
 	for _, alias := range []bool{false, true} {
 		namesHost := func(r model.IngressRule) bool { return r.Alias == alias && hostKey(r.Host) == key }
 		for _, ing := range ingresses {
@@ -66,8 +66,8 @@ func findHostOwner(key string, ingresses []*model.Ingress) *model.Ingress {
 	return nil
 }
 
-// reportRejectedIngress adds findings for an Ingress that may not use the host, and for the host's owner. The owner is told
-// only about the first such Ingress, because anybody can create many of them.
+// reportRejectedIngress adds findings for an Ingress that may not use the host, and for the host's owner. The owner is
+// told only about the first such Ingress, because anybody can create many of them.
 func (r *hostReport) reportRejectedIngress(ing *model.Ingress) {
 	subject := "they have"
 	if ing.RestrictsAccess() {

@@ -42,7 +42,7 @@ func groupByNamespace(ingresses []*model.Ingress) [][]*model.Ingress {
 func compilePartitions(
 	ingresses []*model.Ingress, groups [][]*model.Ingress, variant pathVariant,
 ) (*table.Host, *hostReport) {
-	// combined holds no rules of its own. It compares the partitions, and all of them share its report.
+	// combined is used only to rank the partitions against each other. It gets no rules of its own.
 	combined := newHostBuilder("")
 	report := combined.hostReport
 	regexClasses := findRegexClasses(groups, variant, report)
@@ -51,7 +51,7 @@ func compilePartitions(
 	for _, group := range groups {
 		h := &hostBuilder{hostReport: report, variant: variant}
 		h.classUsesRegex = slices.ContainsFunc(group, func(ing *model.Ingress) bool { return regexClasses[ing.Class] })
-		if len(partitions) > 0 { // newer namespaces must accept the handshake settings of the first, even if it has none
+		if len(partitions) > 0 { // all namespaces share one TLS handshake, so the oldest one decides its settings
 			h.sharedTLSSettings = cmp.Or(partitions[0].tlsSettings, new(model.HostTLS))
 		}
 
@@ -70,8 +70,8 @@ func compilePartitions(
 	return buildPartitionedHost(partitions), report
 }
 
-// findRegexClasses returns the taken-over classes in which some rule uses a regular expression. In such a class, the
-// paths of all namespaces become regular expressions.
+// findRegexClasses returns the classes taken over from ingress-nginx in which some rule uses a regular expression. In
+// such a class, the paths of all namespaces become regular expressions.
 func findRegexClasses(groups [][]*model.Ingress, variant pathVariant, report *hostReport) map[string]bool {
 	classes := map[string]bool{}
 	for _, group := range groups {
@@ -86,7 +86,6 @@ func findRegexClasses(groups [][]*model.Ingress, variant pathVariant, report *ho
 	return classes
 }
 
-// buildPartitionedHost builds all partitions, and returns the host that contains them.
 func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
 	host := &table.Host{OwnerNamespace: partitions[0].ownerNamespace, TLSSettings: partitions[0].tlsSettings}
 	var rules []*table.Rule
@@ -105,18 +104,17 @@ func buildPartitionedHost(partitions []*hostBuilder) *table.Host {
 // rankPartitions ranks the rules of all partitions against each other, and reports the rules that another namespace
 // shadows. ingresses must be ordered oldest first.
 func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*model.Ingress) {
-	// Older Ingresses have higher seniority, which breaks ties between equal paths.
 	seniority := map[*model.Ingress]uint16{}
 	for i, ing := range ingresses {
 		seniority[ing] = uint16(len(ingresses) - i)
 	}
 	oldestFirst := func(a, b *ruleBuilder) int { return cmp.Compare(seniority[b.ingress], seniority[a.ingress]) }
 
-	// Rank each rule. h.paths collects the regular expressions that also compete in the order of ingress-nginx.
+	// Rank each rule. Also collect in h.paths the regex paths of classes from ingress-nginx, for rankRegexPaths.
 	var rules []*ruleBuilder
 	for _, partition := range partitions {
 		for _, r := range partition.allRules() {
-			// If the default rule has displaced a path "/", rank that path instead. Its rank is copied to the rule below.
+			// If this default backend has replaced a path "/", rank that path instead. The default backend gets its rank below.
 			ranked := r
 			if r == partition.defaultRule && partition.displacedRootRule != nil {
 				ranked = partition.displacedRootRule
@@ -134,8 +132,8 @@ func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*mod
 	slices.SortStableFunc(h.paths, oldestFirst)
 	h.rankRegexPaths()
 
-	// A default backend that has displaced a path "/" takes over that path's rank. Otherwise the path "/" of a newer
-	// namespace would win over it.
+	// A default backend that has replaced a path "/" inherits that path's rank. Default backends otherwise rank last, so
+	// the path "/" of a newer namespace would win.
 	for _, partition := range partitions {
 		if partition.displacedRootRule != nil {
 			partition.defaultRule.Rank = partition.displacedRootRule.Rank
@@ -147,8 +145,8 @@ func (h *hostBuilder) rankPartitions(partitions []*hostBuilder, ingresses []*mod
 	h.reportDuplicateRules(rules)
 }
 
-// rankRegexPaths sets the first rank element of each path, so that regular expressions are tried in the order of
-// ingress-nginx across all partitions. Equal expressions get the same value.
+// rankRegexPaths sets Rank[0] of each regex path, so that the paths of all namespaces are tried in the order that
+// ingress-nginx would use. Equal expressions get the same rank.
 func (h *hostBuilder) rankRegexPaths() {
 	paths := h.sortedPaths()
 	for i, r := range paths {
@@ -173,8 +171,8 @@ func (h *hostBuilder) reportDuplicateRules(rules []*ruleBuilder) {
 }
 
 // partitionRank ranks a rule against the rules of other namespaces: exact paths first, then the longest prefix, then
-// default backends. seniority breaks ties, and is higher for older Ingresses. A regular expression counts as its
-// literal prefix, because "/(.*)" would otherwise take the paths of all namespaces.
+// default backends. seniority breaks ties, and is higher for older Ingresses. A regular expression ranks like its
+// literal prefix. Otherwise "/(.*)" could capture the requests of all namespaces.
 func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 	const (
 		kindClassDefault uint16 = iota
@@ -201,7 +199,8 @@ func (r *ruleBuilder) partitionRank(seniority uint16) table.Rank {
 	return table.Rank{0, kind, uint16(len(path)), seniority} // rankRegexPaths may set the first element later
 }
 
-// reportPerNamespaceSettings adds findings for annotations that ingress-nginx would also apply to other namespaces' rules.
+// reportPerNamespaceSettings adds a finding for each Ingress with a server-snippet or TLS settings. For rules without a
+// host, minato applies these within one namespace, whereas ingress-nginx applies them to all.
 func (h *hostBuilder) reportPerNamespaceSettings(ingresses []*model.Ingress) {
 	for _, ing := range ingresses {
 		if ing.TakenOver && (ing.Protection().CoversHosts || ing.Server != model.ServerSettings{}) {

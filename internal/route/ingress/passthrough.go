@@ -7,8 +7,8 @@ import (
 )
 
 // addPassthrough enables TLS passthrough if an Ingress with rules for the host asks for it. As in ingress-nginx, this
-// applies to the whole host. Connections go to the backend that serves "/". A regular expression that merely matches
-// "/" does not qualify.
+// applies to the whole host, and connections go to the backend that serves "/". Passthrough stays off if "/" is served
+// only by a regex path such as "/(.*)".
 func (h *hostBuilder) addPassthrough(ingresses []*model.Ingress) {
 	for _, ing := range ingresses {
 		if !ing.Passthrough || !hasRulesForHost(ing, h.key) {
@@ -29,15 +29,17 @@ func (h *hostBuilder) addPassthrough(ingresses []*model.Ingress) {
 	}
 }
 
-// passthroughRule returns the rule that forwards all TLS connections of a host to the backend of root. It fails closed
-// if any rule for the same Service has access control that cannot be enforced without reading requests.
+// passthroughRule returns the rule that forwards all TLS connections of a host to the backend of root, the rule for
+// "/". Passthrough fails closed if any rule for the same Service has access control, such as a password, that needs the
+// HTTP request.
 func passthroughRule(root *ruleBuilder, rules []*ruleBuilder) *ruleBuilder {
 	passthrough := newBareRule(root.ingress)
 	passthrough.Passthrough = true
 	passthrough.Backends = root.Backends
 	passthrough.Policy = &model.RoutePolicy{HTTPSRedirect: model.RedirectNever}
 
-	// Passthrough bypasses all rules for the same Service, so look for access control that would be lost.
+	// Passthrough connections reach the Service without passing its HTTP rules. Look for access control in those rules
+	// that the connections would bypass.
 	var protection model.UnsupportedProtection
 	for _, r := range rules {
 		if r.FirstPool().Service != root.FirstPool().Service {

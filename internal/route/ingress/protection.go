@@ -11,7 +11,8 @@ import (
 	"minato/internal/text/pcre"
 )
 
-// failClosed records protection that minato cannot provide. If any is requested, the rule rejects all requests.
+// failClosed makes the rule reject all requests if the Ingress asks for access control that minato cannot provide. It
+// does not reject anything if protection is empty.
 func (r *ruleBuilder) failClosed(protection model.UnsupportedProtection) {
 	r.unsupportedProtection = protection
 	if protection.IsRequested() {
@@ -49,8 +50,9 @@ func FailClosedFinding(p model.UnsupportedProtection, passthrough bool) model.Fi
 	}
 }
 
-// literalPrefixRegexp returns a regular expression for all paths that start with the literal prefix of expr. It matches
-// a superset of expr, and is used when RE2 does not support expr, for example because of a look-ahead.
+// literalPrefixRegexp returns a regular expression that matches all paths that start with the literal prefix of expr.
+// It therefore matches every path that expr does. It is used when package regexp does not support expr, for example
+// because of a look-ahead.
 func literalPrefixRegexp(expr string) *regexp.Regexp {
 	return regexp.MustCompile("(?i)^" + regexp.QuoteMeta(literalPrefix(expr)))
 }
@@ -63,15 +65,16 @@ func literalPrefix(expr string) string {
 		end = len(expr)
 	case end == 0 || pcre.MayHaveTopLevelAlternation(expr):
 		end = 0
-	// The quantifier makes the last character optional, so cut back to the last slash.
+	// In "/a/bc?", the quantifier makes the character before it optional. Cut back to the last slash, "/a/".
 	case strings.Contains("*?{", expr[end:end+1]):
 		end = strings.LastIndexByte(expr[:end-1], '/') + 1
 	}
 	return strings.ToValidUTF8(expr[:end], "")
 }
 
-// reportShadowedPaths warns if a regular expression takes requests from a shorter one that has stricter access control.
-// The owners of both Ingresses get the warning. The order of the rules stays, because it must match ingress-nginx.
+// reportShadowedPaths warns if a longer regex path takes requests away from a shorter one that has stricter access
+// control. The owners of both Ingresses get the warning. The rules are not reordered, because their order must match
+// ingress-nginx.
 func (h *hostBuilder) reportShadowedPaths() {
 	if !h.hasRegex {
 		return
@@ -88,7 +91,7 @@ func (h *hostBuilder) reportShadowedPaths() {
 			continue
 		}
 
-		// Look up two examples: a path that the protected rule matches, and a path below it, where "~" is an arbitrary name.
+		// Test a path that the protected rule matches, and a subpath of it. "~" is just an arbitrary file name.
 		sample := samplePath(protected.Regexp)
 		for _, path := range []string{sample, strings.TrimSuffix(sample, "/") + "/~"} {
 			winner := h.lookupPath(path)
@@ -100,7 +103,8 @@ func (h *hostBuilder) reportShadowedPaths() {
 	}
 }
 
-// addShadowingFindings tells the owners of both rules that winner takes the requests for path from protected.
+// addShadowingFindings tells the owners of two rules that requests for path match the rule winner, and so bypass the
+// access control of the rule protected.
 func (h *hostBuilder) addShadowingFindings(protected, winner *ruleBuilder, path string) {
 	text := fmt.Sprintf("path %q of %s hides the protected path %q of %s on %s, so requests "+
 		"for %s lack that protection. As in ingress-nginx, the longer of two regular expressions is tried "+
@@ -129,7 +133,7 @@ func writeSampleMatch(b *strings.Builder, node *syntax.Regexp) {
 		b.WriteString(string(node.Rune))
 	case syntax.OpCharClass:
 		if n := len(node.Rune); n > 0 {
-			// Use the character of the last range that is closest to 'z'.
+			// Pick a character from the class's last range, as close to 'z' as possible.
 			low, high := node.Rune[n-2], node.Rune[n-1]
 			b.WriteRune(min(high, max(low, 'z')))
 		}

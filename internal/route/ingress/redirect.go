@@ -5,8 +5,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// redirectToHost turns the rule into a from-to-www-redirect. For a class that was taken over, it follows ingress-nginx,
-// which always includes the port and drops a trailing slash.
+// redirectToHost turns the rule into a from-to-www-redirect. In a class taken over from ingress-nginx, the redirect
+// always includes the port and drops a trailing slash, as it did there.
 func (r *ruleBuilder) redirectToHost(host string) {
 	class := r.ingress.TakenOverConfig
 	if class == nil {
@@ -22,8 +22,8 @@ func (r *ruleBuilder) redirectToHost(host string) {
 	response.TrimSlash = true
 }
 
-// redirectToPath turns the rule into a redirect to another path on the same host. For a class that was taken over, the
-// location is relative and the proxy adds the host, as nginx does.
+// redirectToPath turns the rule into a redirect to another path on the same host. In a class taken over from
+// ingress-nginx, only the path is stored, and the proxy adds the host for each request, as nginx does.
 func (r *ruleBuilder) redirectToPath(path string) {
 	relative := model.Template{literalPart(table.EscapePath(path)), variablePart("is_args"), variablePart("args")}
 	withHost := append(model.Template{variablePart("http_host")}, relative...)

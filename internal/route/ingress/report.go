@@ -22,8 +22,8 @@ func (c *Compiled) Report(ing *model.Ingress) Report {
 	}
 
 	report := Report{Findings: slices.Clone(ing.Findings)}
-	// Drop the hint that affinity-canary-behavior has no effect on a main Ingress if its canary has the setting too.
-	// Flagger users must set the annotation on the main Ingress, from which Flagger copies it.
+	// affinity-canary-behavior has no effect on a main Ingress, which causes a hint. Drop that hint if the canary has the
+	// annotation too: Flagger users set it on the main Ingress, and Flagger copies it to the canary.
 	report.Findings = slices.DeleteFunc(report.Findings, func(f model.Finding) bool {
 		return f.Cause.Kind == model.KindCanaryBehavior && c.hasCanaryWithoutAffinity(ing)
 	})
@@ -52,7 +52,8 @@ func (r *Report) addProtectionFinding(ing *model.Ingress) {
 
 	annotations := strings.Join(protection.Annotations, ", ")
 	switch {
-	// A main Ingress always fails closed. A canary does so only for settings that apply to the whole host.
+	// Unsupported protection always makes a main Ingress fail closed. A canary fails closed only if the protection applies
+	// to the whole host.
 	case !isCanary(ing) || failsWholeHostClosed(ing) || ing.Server.VerifiesBackends:
 		const passthrough = false
 		r.Findings.Add(model.Closed.Findingf("%s", FailClosedFinding(protection, passthrough).String()))
@@ -108,10 +109,9 @@ type hostReport struct {
 	findings           map[model.IngressName]model.Findings
 	canaryPaths        map[model.IngressName][]CanaryPath
 	poolUses           []poolUse // sorted by Ingress once the host is compiled
-	needsNativeVariant bool      // a quirk of ingress-nginx was applied; see pathVariant
+	needsNativeVariant bool      // a quirk of ingress-nginx was applied, so compile again without it
 }
 
-// describeHost names the host for use in a finding.
 func (r *hostReport) describeHost() string {
 	if r.hostname == "" {
 		return "rules without a host"
@@ -143,11 +143,11 @@ func (u poolUse) compareByIngress(other poolUse) int { return u.ingress.Compare(
 
 // recordRule records which Ingresses refer to the pools of a compiled rule, and adds a finding if it fails closed.
 func (r *hostReport) recordRule(rule *table.Rule) {
-	if rule.FailsClosed() { // because of its own annotations, or those of another Ingress
+	if rule.FailsClosed() { // the cause may be another Ingress on the same host
 		r.addFinding(rule.Source.ObjectName, model.Closed.Findingf("%s", rule.FailClosedReason))
 	}
 
-	// Record the rule once for each Ingress. The entries for this rule begin at start.
+	// Add one entry for each Ingress that contributes a pool to the rule, such as a main Ingress and its canary.
 	start := len(r.poolUses)
 	for _, pool := range rule.Pools() {
 		use := poolUse{ingress: pool.Source.ObjectName, rule: rule}
@@ -157,7 +157,6 @@ func (r *hostReport) recordRule(rule *table.Rule) {
 	}
 }
 
-// poolsUsedBy returns the pools that an Ingress refers to on this host.
 func (r *hostReport) poolsUsedBy(name model.IngressName) []table.PoolName {
 	var pools []table.PoolName
 	start, _ := slices.BinarySearchFunc(r.poolUses, poolUse{ingress: name}, poolUse.compareByIngress)

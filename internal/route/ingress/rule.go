@@ -15,7 +15,7 @@ import (
 type ruleBuilder struct {
 	table.Rule
 	ingress               *model.Ingress
-	unsupportedProtection model.UnsupportedProtection // set only by failClosed
+	unsupportedProtection model.UnsupportedProtection // access control that minato cannot provide
 	isSlashRedirect       bool                        // the rule was generated to redirect "/path" to "/path/"
 }
 
@@ -106,11 +106,11 @@ func (r *ruleBuilder) setRegexPath(expr string) {
 	r.Regexp, _ = regexp.Compile("(?i)^" + expr)
 }
 
-// setBacktrackingRegex compiles an expression that RE2 does not support with the backtracking engine. withinLimit is false
-// if the host already has too many such expressions. If the expression cannot be used, a protected rule fails closed;
-// for an unprotected rule, the problem is returned.
+// setBacktrackingRegex compiles the rule's path with the backtracking engine, because package regexp does not support
+// it. withinLimit is false if the host already has too many such paths. If the path cannot be used, a rule with access
+// control fails closed. For any other rule, the problem is returned.
 func (r *ruleBuilder) setBacktrackingRegex(withinLimit bool) (problem string) {
-	// Regexp matches at least all paths that the real expression matches.
+	// Regexp matches only the literal prefix, so it matches every path that the full expression does.
 	r.Regexp = literalPrefixRegexp(r.OriginalPath)
 	if withinLimit {
 		if expr, err := pcre.Compile("(?i)^" + r.Path); err == nil {
@@ -124,7 +124,8 @@ func (r *ruleBuilder) setBacktrackingRegex(withinLimit bool) (problem string) {
 			"look-ahead or back references", pcre.MaxBacktracking)
 	}
 
-	// Whatever the expression matches, those requests must not reach a backend unprotected.
+	// The expression cannot be evaluated. Reject all requests for its literal prefix, so that none bypasses access
+	// control.
 	protection := r.unsupportedProtection
 	protection.Annotations = append(slices.Clip(protection.Annotations),
 		fmt.Sprintf("path %s (an expression that minato does not support)", r.OriginalPath))
@@ -132,7 +133,7 @@ func (r *ruleBuilder) setBacktrackingRegex(withinLimit bool) (problem string) {
 	return ""
 }
 
-// setRedirect makes the rule answer every request with a redirect. target starts with the host; the scheme is kept.
+// setRedirect makes the rule answer every request with a redirect to "$scheme://" followed by target.
 func (r *ruleBuilder) setRedirect(status int, target ...model.TemplatePart) {
 	location := append(model.Template{variablePart("scheme"), literalPart("://")}, target...)
 	r.Policy = &model.RoutePolicy{
@@ -159,13 +160,15 @@ func (r *ruleBuilder) build(host string) *table.Rule {
 	rule := r.Rule
 	rule.Host = host
 
-	// rewrite-target applies to regular expressions, and to a default backend, which ingress-nginx treats as the path "/".
+	// rewrite-target applies to regex paths. It also applies to a default backend, which ingress-nginx treats as the path
+	// "/".
 	actsAsRoot := r.IsDefault && isFromNginx(r.ingress) && host != ""
 	if (r.Type == model.PathRegex || actsAsRoot) && rewritesPath(r.Policy.Rewrite, cmp.Or(r.OriginalPath, "/")) {
 		rule.Rewrite = r.Policy.Rewrite
 	}
 
-	// The affinity cookie is for the rule's path by default. A regular expression or a default rule has no such path.
+	// The affinity cookie's Path defaults to the rule's path. A regex path or a default backend has no literal path, so
+	// use "/".
 	if affinity := r.Policy.Affinity; affinity != nil {
 		switch {
 		case affinity.Path != "":

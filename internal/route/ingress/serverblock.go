@@ -10,14 +10,16 @@ import (
 // This file handles the annotations that ingress-nginx writes into the server block of a host. They apply to the paths
 // of all Ingresses for that host.
 
-// failsWholeHostClosed reports whether the unsupported protection of an Ingress makes all paths of its hosts fail
-// closed. On a canary, ingress-nginx ignores snippets but not client certificates.
+// failsWholeHostClosed reports whether all paths of an Ingress's hosts must reject requests, because the Ingress asks
+// for host-wide protection that minato cannot provide. For a canary, only client certificates count, because
+// ingress-nginx ignores a canary's snippets.
 func failsWholeHostClosed(ing *model.Ingress) bool {
 	return ing.Protection().CoversHosts && (!isCanary(ing) || ing.Server.ClientCertificates)
 }
 
-// failHostClosedIfNeeded makes other rules of the host fail closed if ing asks for unsupported host-wide protection, such
-// as client certificates. Unsupported verification of backends affects only the rules that use TLS to their backends.
+// failHostClosedIfNeeded makes all rules of the host fail closed if ing asks for host-wide protection that minato
+// cannot provide, such as unsupported client certificate settings. If only the verification of backend certificates is
+// unsupported, only the rules with TLS backends fail closed.
 func (h *hostBuilder) failHostClosedIfNeeded(ing *model.Ingress) {
 	wholeHost := failsWholeHostClosed(ing)
 	if !wholeHost && !ing.Server.VerifiesBackends {
@@ -43,7 +45,8 @@ func (h *hostBuilder) failHostClosedIfNeeded(ing *model.Ingress) {
 func (h *hostBuilder) restrictUnmatchedPathsTo404() {
 	h.serverBlock = nil // its locations could forward requests with proxy_pass
 
-	// The difference between 401 and 404 would reveal whether a password is correct.
+	// Remove authentication from the 404 too. Otherwise clients could test passwords: a wrong one gets 401, a right one
+	// 404.
 	if h.notFoundRule != nil {
 		h.notFoundRule.editPolicy(func(p *model.RoutePolicy) { p.Access = nil })
 	}
@@ -60,7 +63,7 @@ func (h *hostBuilder) addAppRoot(rules []ingressRule) {
 	appRoot := ing.Policy().AppRoot
 	setAppRoot := func(p *model.RoutePolicy) { p.AppRoot = appRoot }
 	for _, r := range h.paths {
-		if r.Backtracking != nil { // lookupPath skips these, but they may match "/"
+		if r.Backtracking != nil { // lookupPath skips backtracking regexes, but they may match "/"
 			r.editPolicy(setAppRoot)
 		}
 	}
@@ -89,7 +92,7 @@ func (h *hostBuilder) findAppRootIngress(rules []ingressRule) *model.Ingress {
 			continue
 		}
 
-		if i == 0 && h.mayUseLocation(rule.ingress, rootLocation) { // the oldest Ingress needs no path
+		if i == 0 && h.mayUseLocation(rule.ingress, rootLocation) { // the oldest Ingress qualifies even without paths
 			winner = rule.ingress
 		}
 		for _, path := range rule.Paths {
@@ -102,9 +105,9 @@ func (h *hostBuilder) findAppRootIngress(rules []ingressRule) *model.Ingress {
 	return winner
 }
 
-// exemptFromAuthAndRedirect turns off the HTTPS redirect and authentication for exempt paths, so that a certificate authority can
-// reach ACME challenges. As in ingress-nginx, the rule's path decides rather than the request's, and source IP lists
-// still apply.
+// exemptFromAuthAndRedirect turns off authentication and the HTTPS redirect if the rule's path is exempt. By default,
+// the ACME challenge path is, so that a certificate authority can reach it. As in ingress-nginx, the path in the rule
+// decides, not the path in the request. Allowlists and denylists still apply.
 func (r *ruleBuilder) exemptFromAuthAndRedirect() {
 	noAuthPrefixes := []string{model.ACMEChallengePath}
 	noRedirectPrefixes := []string{model.ACMEChallengePath}
@@ -113,7 +116,7 @@ func (r *ruleBuilder) exemptFromAuthAndRedirect() {
 		noRedirectPrefixes = class.NoRedirectPrefixes
 	}
 
-	// The normalized path must have the prefix too, or ".." could lead out of it.
+	// Check the normalized path too, because a path such as "PREFIX/../admin" must not be exempt.
 	hasPrefix := func(prefix string) bool {
 		return strings.HasPrefix(r.OriginalPath, prefix) && strings.HasPrefix(r.Path+"/", prefix)
 	}

@@ -16,8 +16,8 @@ type serverBlockKey struct {
 	class         *model.ProxyConfig
 }
 
-// inheritanceKey is equal for rules that end up with the same settings after inheriting from their server block. Such
-// rules share one result, so the work does not grow with the number of paths times the number of directives.
+// inheritanceKey is a cache key for inheritServerBlock: rules with equal keys inherit the same settings. Without the
+// cache, the work would be the number of paths times the number of directives.
 type inheritanceKey struct {
 	ingress                               *model.Ingress
 	snippet                               *model.Snippet
@@ -35,8 +35,8 @@ func newInheritanceKey(r *ruleBuilder) inheritanceKey {
 	}
 }
 
-// addSnippets gives each rule the server-snippet of the oldest Ingress that has one, and the snippets of its class. In
-// classes that were not taken over, the rules of a newer Ingress also get that Ingress's own server-snippet.
+// addSnippets applies server snippets to every rule of the host: that of the oldest Ingress that has one, and that of
+// the class. In minato's own classes, each rule also gets the server-snippet of its own Ingress.
 func (h *hostBuilder) addSnippets(rules []ingressRule) {
 	if len(rules) > 0 && rules[0].RedirectTo != "" { // nginx has a separate server block for a host that only redirects
 		return
@@ -72,12 +72,12 @@ func (h *hostBuilder) addSnippets(rules []ingressRule) {
 			h.reportFailClosedSnippet(r.ingress, r.Policy.Snippet)
 			r.inheritServerBlock(serverBlockFor(r.ingress))
 			inherited[key] = r
-		} else if first.Policy.Snippet != r.Policy.Snippet { // equal pointers mean that there was nothing to inherit
+		} else if first.Policy.Snippet != r.Policy.Snippet { // equal snippets mean that first inherited nothing
 			r.copyInheritedSettings(first)
 		}
 	}
 
-	// The host's own server block handles paths without a rule. Leave it out if the whole host fails closed.
+	// h.serverBlock runs the snippets for paths that match no rule. Leave it nil if the whole host fails closed.
 	failsHostClosed := func(rule ingressRule) bool {
 		protection := rule.ingress.Protection()
 		return protection.CoversHosts || len(protection.ConfigMapReasons) > 0
@@ -136,7 +136,8 @@ func (h *hostBuilder) newServerBlock(key serverBlockKey, ing *model.Ingress) *ta
 	return r.build(h.hostname)
 }
 
-// withClassSnippets returns a copy of a rule that belongs to no host, with the snippets of its class applied.
+// withClassSnippets returns a copy of rule with the snippets from its class's ConfigMap applied. It is for rules
+// outside any host, such as the class's default backend.
 func withClassSnippets(rule table.Rule) *table.Rule {
 	placeholder := &model.Ingress{TakenOver: true, TakenOverConfig: rule.Controller}
 	serverBlock := newHostBuilder("").newServerBlock(serverBlockKey{class: rule.Controller}, placeholder)
@@ -146,7 +147,6 @@ func withClassSnippets(rule table.Rule) *table.Rule {
 	return &r.Rule
 }
 
-// reportFailClosedSnippet adds findings for the blocks of a snippet that fail closed.
 func (h *hostBuilder) reportFailClosedSnippet(ing *model.Ingress, snippet *model.Snippet) {
 	const maxFindings = 10
 	reasons := snippet.FailClosedReasons()
@@ -161,7 +161,8 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 		return
 	}
 
-	// The steps and locations of the server block must run for each request. Its settings are merged in below.
+	// Directives such as "if", "rewrite" and "location" depend on the request, so keep the server block to run them later.
+	// Static settings, such as headers, are merged into the rule below.
 	outer := serverBlock.Policy.Snippet
 	if outer.DependsOnRequest() {
 		r.ServerBlock = serverBlock
@@ -179,13 +180,14 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 		p.Snippet = &snippet
 		p.SkipAccessLog = p.SkipAccessLog || snippet.SkipAccessLog
 
-		// minato's own classes send the headers of both blocks. Taken-over classes follow nginx's rules of inheritance.
+		// minato's own classes send the response headers of both the server block and the location. Classes taken over from
+		// ingress-nginx follow nginx's rules for inheriting headers.
 		switch {
 		case !r.ingress.TakenOver:
 			p.ResponseHeaders = slices.Concat(outer.Headers, p.ResponseHeaders)
 		case p.Access != nil && p.Access.External != nil:
-			// ingress-nginx puts its own add_header for the auth cookies into the location. nginx then inherits no add_header
-			// from the server block.
+			// With auth-url, ingress-nginx adds an add_header for the auth cookies to the location. In nginx, a location with
+			// its own add_header inherits none from the server block.
 			headers := slices.DeleteFunc(slices.Clone(outer.Headers), func(h model.Header) bool { return h.Add })
 			p.ResponseHeaders = slices.Concat(headers, p.ResponseHeaders)
 		default:
@@ -196,8 +198,8 @@ func (r *ruleBuilder) inheritServerBlock(serverBlock *table.Rule) {
 
 // inheritAddressRules returns access, which may be nil, with the allow and deny directives of the server block.
 func inheritAddressRules(access *model.AccessControl, rules []model.AddressRule) *model.AccessControl {
-	// With "satisfy any", an inherited allow rule would let clients in without a password. nginx may not inherit the
-	// server's rules if the location has a denylist and no allowlist, so in that case all checks must pass.
+	// With "satisfy any", an inherited allow rule lets clients in without a password. If the location has a denylist and
+	// no allowlist, nginx might not inherit that rule. To be safe, require all checks to pass in that case.
 	if access != nil && access.SatisfyAny && len(access.Deny) > 0 && len(access.Allow) == 0 {
 		satisfyAll := *access
 		satisfyAll.SatisfyAny = false
@@ -235,8 +237,8 @@ func (h *hostBuilder) failPassthroughClosed() {
 	}
 }
 
-// hasSnippetProtectionBeyond reports whether the rule's snippets may reject a request that the access control in
-// enforced would allow.
+// hasSnippetProtectionBeyond reports whether the rule's snippets may reject a request that passes the access control
+// given as enforced.
 func (r *ruleBuilder) hasSnippetProtectionBeyond(enforced *model.AccessControl) bool {
 	snippet := r.Policy.Snippet
 	if snippet == nil {

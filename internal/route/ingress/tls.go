@@ -9,8 +9,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// mergeTLSSettings merges the TLS settings of the host's Ingresses. As in ingress-nginx, the oldest Ingress with a setting
-// decides for all of them, even if it is a canary. The cipher suites of a canary are ignored.
+// mergeTLSSettings merges the TLS annotations of the host's Ingresses. As in ingress-nginx, the oldest Ingress with an
+// annotation decides for the whole host, even if it is a canary. Only ssl-ciphers is ignored on a canary.
 func (h *hostBuilder) mergeTLSSettings(ingresses []*model.Ingress) {
 	oldest := slices.IndexFunc(ingresses, func(ing *model.Ingress) bool {
 		return !isCanary(ing) && hasRulesForHost(ing, h.key)
@@ -24,7 +24,7 @@ func (h *hostBuilder) mergeTLSSettings(ingresses []*model.Ingress) {
 		security = *h.tlsSettings
 	}
 
-	// The oldest ssl-ciphers annotation wins. Among rules without a host, an older namespace has already chosen.
+	// The oldest ssl-ciphers annotation wins. Rules without a host must use the ciphers of the oldest namespace.
 	withTLS := h.ingressesWithTLSSettings(ingresses)
 	for _, ing := range withTLS {
 		suites := ing.Policy().TLS.Suites
@@ -51,7 +51,8 @@ func (h *hostBuilder) mergeTLSSettings(ingresses []*model.Ingress) {
 	}
 }
 
-// ingressesWithTLSSettings returns the Ingresses whose TLS annotations apply to this host. An alias does not count.
+// ingressesWithTLSSettings returns the Ingresses whose TLS annotations apply to this host. It leaves out those that
+// name the host only as an alias.
 func (h *hostBuilder) ingressesWithTLSSettings(ingresses []*model.Ingress) []*model.Ingress {
 	var result []*model.Ingress
 	for _, ing := range ingresses {
@@ -74,8 +75,8 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 			continue
 		}
 
-		// Rules without a host share one TLS handshake, which the oldest namespace decides (sharedTLSSettings). If that
-		// handshake requests no certificate, none can be checked.
+		// All rules without a host share one TLS handshake, and the oldest namespace decides its settings. If that namespace
+		// does not request client certificates, this Ingress cannot check them.
 		switch {
 		case h.sharedTLSSettings != nil && !h.sharedTLSSettings.ClientAuth.RequestsCertificate():
 			h.failAllClosed(ing, "other namespaces have rules without a host too")
@@ -84,7 +85,8 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 		case auth.Equal(*chosen):
 			// No conflict.
 		case h.nginxPrefersClientAuthOf(ing, chosenBy):
-			// minato would keep chosen, but ingress-nginx would use auth. Use the stricter one, or fail closed if neither is.
+			// ingress-nginx would use this Ingress's settings instead of those chosen so far. Use whichever are stricter. If
+			// neither is, fail closed.
 			if auth.IsAsStrictAs(*chosen) {
 				chosen, chosenBy = auth, ing
 				continue
@@ -111,8 +113,8 @@ func (h *hostBuilder) mergeClientAuth(ingresses []*model.Ingress) *model.ClientA
 	return chosen
 }
 
-// nginxPrefersClientAuthOf reports whether ingress-nginx would use the client certificate settings of ing rather than those of
-// other. It uses the oldest Ingress that has paths for the host.
+// nginxPrefersClientAuthOf reports whether ingress-nginx would use the client certificate settings of ing rather than
+// those of other. ingress-nginx prefers the oldest Ingress that has paths for the host.
 func (h *hostBuilder) nginxPrefersClientAuthOf(ing, other *model.Ingress) bool {
 	if !ing.TakenOver || !other.TakenOver || !h.hasPaths(ing) {
 		return false
@@ -120,14 +122,13 @@ func (h *hostBuilder) nginxPrefersClientAuthOf(ing, other *model.Ingress) bool {
 	return compareNginxAge(ing, other) < 0 || !h.hasPaths(other)
 }
 
-// hasPaths reports whether an Ingress has at least one path for the host.
 func (h *hostBuilder) hasPaths(ing *model.Ingress) bool {
 	return slices.ContainsFunc(ing.Rules, func(r model.IngressRule) bool {
 		return hostKey(r.Host) == h.key && len(r.Paths) > 0
 	})
 }
 
-// involvesIngress reports whether the rule belongs to ing, or sends requests to a backend of ing as a canary.
+// involvesIngress reports whether the rule belongs to ing, or has the canary ing as one of its backends.
 func (r *ruleBuilder) involvesIngress(ing *model.Ingress) bool {
 	return r.ingress == ing ||
 		slices.ContainsFunc(r.Backends, func(b table.Backend) bool { return b.Source == Ref(ing.Name) })
@@ -139,7 +140,8 @@ func (h *hostBuilder) reportPlainHTTPBypass(ing *model.Ingress, auth *model.Clie
 		mode := r.ingress.Policy().HTTPSRedirect
 		return mode == model.RedirectNever || (mode == model.RedirectTLSHosts && h.certificates == nil)
 	}
-	if auth.Mode == model.ClientAuthRequired && auth.Subject == nil && slices.ContainsFunc(h.allRules(), servesPlainHTTP) {
+	requiresCertificate := auth.Mode == model.ClientAuthRequired
+	if requiresCertificate && auth.Subject == nil && slices.ContainsFunc(h.allRules(), servesPlainHTTP) {
 		h.addFinding(ing.Name, model.ProtectionWeak.Sharedf("requests for %s over plain HTTP need no client "+
 			"certificate; add the host to spec.tls, and do not turn ssl-redirect off", h.describeHost()))
 	}
@@ -175,7 +177,7 @@ func (h *hostBuilder) applyBackendTLS(ingresses []*model.Ingress) {
 			continue
 		}
 		if protocol == model.GRPCS && r.ingress.TakenOverConfig != nil {
-			continue // ingress-nginx has no such settings for gRPC
+			continue // ingress-nginx ignores proxy-ssl-* for gRPC backends
 		}
 
 		settings, ok := h.backendTLSFor(r, ingresses)
@@ -218,7 +220,8 @@ func (h *hostBuilder) backendTLSFor(r *ruleBuilder, ingresses []*model.Ingress) 
 		ok = true
 	}
 
-	// The rule's own Ingress replaces the shared settings if it has CAs itself. Otherwise it overrides only three fields.
+	// If the rule's own Ingress has CA certificates, its settings replace the inherited ones. Otherwise it overrides only
+	// the server name, SNI and the client certificate.
 	if tls := r.ingress.Policy().TLS; tls != nil && tls.BackendTLS != nil {
 		declared := *tls.BackendTLS
 		inherited := settings
