@@ -21,7 +21,7 @@ import (
 type Compiled struct {
 	api             model.GatewayAPI // the objects that were compiled
 	hostsByListener table.Map[model.ListenerRef, table.HostMap[*table.Host]]
-	servedListeners table.Map[model.ListenerRef, listenerOnPort] // only listeners that are served on a port
+	servedListeners table.Map[model.ListenerRef, listenerOnPort]
 	ports           model.OrderedMap[portKey, *table.Port]
 }
 
@@ -35,7 +35,7 @@ func (k portKey) compare(other portKey) int {
 	return cmp.Or(k.gateway.Compare(other.gateway), cmp.Compare(k.number, other.number))
 }
 
-// listenerOnPort records the port on which a listener is served.
+// listenerOnPort is a listener together with the port that serves it.
 type listenerOnPort struct {
 	port     portKey
 	listener *model.Listener
@@ -59,7 +59,6 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 		return c, Changes{}
 	}
 
-	// Replace each changed route: remove its old rules, and add the new ones.
 	edits := hostEdits{}
 	for ref := range routes {
 		edits.removeRoute(c.api.Route(ref))
@@ -75,7 +74,7 @@ func (c *Compiled) Next(api *model.GatewayAPI) (*Compiled, Changes) {
 		staleListeners[key.listener] = struct{}{}
 	}
 
-	// Rebuild the ports of changed Gateways, and then put the rebuilt hosts into the ports of their listeners.
+	// First rebuild the ports of changed Gateways. Then update the port of each listener whose hosts have changed.
 	for _, name := range gateways {
 		next.replaceGateway(c.api.Gateway(name), api.Gateway(name))
 	}
@@ -136,7 +135,8 @@ func (c *Compiled) removeGateway(gw *model.Gateway) {
 	}
 
 	for _, listener := range gw.AllListeners() {
-		// Keep the placement if it names another Gateway. A ListenerSet may have moved to one that was already rebuilt.
+		// A ListenerSet may have moved to another Gateway that was already rebuilt. So delete the listener's entry only if it
+		// still points to this Gateway.
 		placement, _ := c.servedListeners.Get(listener.Ref)
 		if placement.port.gateway == gw.Ref.ObjectName {
 			c.servedListeners = c.servedListeners.Delete(listener.Ref)
@@ -159,7 +159,7 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 			PublicPort: spec.Number,
 			Controller: gw.Parameters,
 			HTTP3:      spec.HTTP3,
-			TLS:        true, // stays true if no listener is valid, because only a TLS listener keeps its port then
+			TLS:        true, // addListener overwrites this; only TLS ports can exist without a valid listener
 		}
 
 		// Add the valid listeners first. Then let the invalid ones reserve the hostnames that are still free.
@@ -176,8 +176,8 @@ func (c *Compiled) addGateway(gw *model.Gateway) {
 	}
 }
 
-// reserveHostname adds an invalid listener to its port, without routes. Otherwise a less specific listener, perhaps of
-// another namespace, would get its requests.
+// reserveHostname adds an invalid listener to its port, without routes. Otherwise the requests for its hostname would
+// go to a less specific listener, which may belong to another namespace.
 func reserveHostname(port *table.Port, listener *model.Listener) {
 	usesTLS := listener.Protocol != model.ListenHTTP
 	if listener.Port != port.PublicPort || !listener.Protocol.IsProxied() || usesTLS != port.TLS {

@@ -8,8 +8,8 @@ import (
 	"minato/internal/route/table"
 )
 
-// hostKey identifies a route hostname on a listener. The name is the route's own, not its intersection with the
-// listener's hostname, because the route's hostname decides precedence.
+// hostKey identifies one hostname of a route on one listener. name is the hostname as the route writes it, even if the
+// listener's hostname is narrower, because precedence depends on the route's hostname.
 type hostKey struct {
 	listener model.ListenerRef
 	name     string
@@ -24,7 +24,6 @@ type hostEdit struct {
 // hostEdits collects the pending changes of all hosts, so that each host is rebuilt only once.
 type hostEdits map[hostKey]*hostEdit
 
-// forHost returns the edit for a host, creating it if necessary.
 func (e hostEdits) forHost(key hostKey) *hostEdit {
 	if e[key] == nil {
 		e[key] = &hostEdit{}

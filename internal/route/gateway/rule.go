@@ -32,7 +32,7 @@ func compileRoute(route *model.Route, gw *model.Gateway) []*table.Rule {
 			rule.OriginalPath = spec.Path
 			rule.Rank = rankMatch(route.Ref.Kind, spec, match)
 			rules = append(rules, &rule)
-			// A gRPC match for all methods gets a second rule, which wins over HTTPRoutes for gRPC requests only.
+			// A GRPCRoute match for all methods needs a second rule, so that it wins over an HTTPRoute for gRPC requests.
 			if route.Ref.Kind == model.KindGRPCRoute && spec.ServiceLength+spec.MethodLength == 0 {
 				rules = append(rules, restrictToGRPC(rule))
 			}
@@ -65,14 +65,14 @@ func compileFiltersAndBackends(route *model.Route, index int, gw *model.Gateway)
 
 var grpcContentType = regexp.MustCompile(`^application/grpc`)
 
-// restrictToGRPC copies a GRPCRoute rule that matches all methods, and makes the copy match only gRPC requests. An
-// HTTPRoute with the same hostname may have the path "/". The copy ranks above that path and the original below it, so
-// gRPC clients reach the GRPCRoute and all others reach the HTTPRoute.
+// restrictToGRPC returns a copy of a catch-all GRPCRoute rule that matches only the gRPC content type. This lets the
+// GRPCRoute share its hostname with an HTTPRoute for "/". gRPC requests match the copy, which ranks above the
+// HTTPRoute. Other requests reach the HTTPRoute, which ranks above the original rule.
 func restrictToGRPC(rule table.Rule) *table.Rule {
 	isGRPC := table.HeaderCondition("content-type", "").WithPattern(grpcContentType)
 	rule.Conditions = append(slices.Clip(rule.Conditions), isGRPC)
 	rule.Rank[0] = rankPrefix
-	rule.Rank[2] = 2 // above an HTTP method match, which has 1
+	rule.Rank[2] = 2 // outrank an HTTPRoute that matches on the method, whose Rank[2] is 1
 	return &rule
 }
 
@@ -104,8 +104,8 @@ func compileMirrors(specs []model.RouteMirror, defaults model.Upstream) []table.
 	return mirrors
 }
 
-// gatewayUpstreamDefaults returns the timeouts and the client certificate that a Gateway, which may be nil, sets for the
-// backends of a rule. Timeouts in the rule's policy override the Gateway's read and send timeouts.
+// gatewayUpstreamDefaults returns the timeouts and the client certificate that a Gateway sets for the backends of a
+// rule. If the rule has its own timeouts, the Gateway's read and send timeouts are left out. gw may be nil.
 func gatewayUpstreamDefaults(gw *model.Gateway, policy *model.RoutePolicy) model.Upstream {
 	if gw == nil {
 		return model.Upstream{}
@@ -135,7 +135,8 @@ func compileMatch(spec model.RouteMatch) (match table.Match, ok bool) {
 	if spec.Type != model.PathRegex {
 		var err error
 		match.Path, err = table.NormalizeRulePath(spec.Path, spec.Type == model.PathExact)
-		// An ambiguous path comes back with an error too. Its rule is kept, so that its requests fail.
+		// For an ambiguous path, NormalizeRulePath returns both a path and an error. Keep such a rule, so that its requests
+		// fail.
 		if err != nil && match.Path == "" {
 			return match, false
 		}
@@ -155,7 +156,6 @@ func compileMatch(spec model.RouteMatch) (match table.Match, ok bool) {
 	return match, true
 }
 
-// withOptionalPattern makes condition match the regular expression of spec, if spec has one.
 func withOptionalPattern(condition table.Condition, spec model.ValueMatch) table.Condition {
 	if spec.Regexp != nil {
 		return condition.WithPattern(spec.Regexp)
@@ -166,7 +166,7 @@ func withOptionalPattern(condition table.Condition, spec model.ValueMatch) table
 // Values for the first element of a table.Rank, from lowest to highest precedence. The API leaves the precedence of
 // regular expressions open. As in Envoy Gateway, they rank above prefixes, because the prefix "/" would shadow them.
 const (
-	rankGRPCAnyMethod = iota // see restrictToGRPC
+	rankGRPCAnyMethod = iota // a GRPCRoute match without a service or method
 	rankPrefix
 	rankRegex
 	rankExact
@@ -177,7 +177,6 @@ const (
 // match has a method, the number of headers and the number of query parameters.
 func rankMatch(kind string, spec model.RouteMatch, match table.Match) table.Rank {
 	headers := uint16(len(spec.Headers))
-	// A gRPC match ranks by the lengths of its service and its method.
 	if spec.ServiceLength+spec.MethodLength > 0 {
 		return table.Rank{rankGRPCMethod, uint16(spec.ServiceLength), uint16(spec.MethodLength), headers}
 	}
