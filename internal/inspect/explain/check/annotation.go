@@ -11,7 +11,7 @@ const (
 	infrastructureAnnotationsField = "spec.infrastructure.annotations"
 )
 
-// reportAnnotationErrors reports the findings of an object that concern minato's own annotations, and skips the rest.
+// reportAnnotationErrors reports the findings that are about an invalid minato annotation, and skips all others.
 func (c *checker) reportAnnotationErrors(object model.ObjectRef, field string, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {
@@ -27,9 +27,9 @@ func (c *checker) checkObjectAnnotations(o model.ObjectMeta) {
 	}
 }
 
-// infrastructureAnnotationErrors returns the errors in the annotations that minato copies from a Gateway to its
-// Service. It returns nil for another controller's Gateway: that controller creates its own Service, which gets the
-// findings.
+// infrastructureAnnotationErrors returns the errors in a Gateway's spec.infrastructure.annotations, which minato copies
+// to the Gateway's Service. It returns nil if another controller serves the Gateway, because the errors are then
+// reported on the Service that the other controller creates.
 func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
 	if g.IgnoredAnnotations == nil || (g.Controller != "" && g.Controller != model.GatewayController) {
 		return nil
@@ -37,8 +37,8 @@ func infrastructureAnnotationErrors(g *model.Gateway) model.Findings {
 	return g.IgnoredAnnotations.Infrastructure
 }
 
-// suppressInheritedAnnotationErrors marks annotation errors that a Service inherits from its Gateway as already reported, because
-// they must be fixed in the Gateway.
+// suppressInheritedAnnotationErrors marks annotation errors that a Service inherits from its Gateway as already
+// reported, because they must be fixed in the Gateway.
 func (c *checker) suppressInheritedAnnotationErrors() {
 	for g := range c.Snapshot.GatewayAPI.Gateways.Values() {
 		service := model.ObjectRef{Kind: "Service", ObjectName: model.GatewayService(g.Ref.ObjectName)}

@@ -21,9 +21,9 @@ type checker struct {
 	noBackendReasons         map[model.ServiceName]string // why a Service has no backend at all
 	reportedProblems         map[facts.ThirdPartyProblem]bool
 	uncheckedLines           map[string]bool // the lines already in report.NotChecked
-	namespacesWithController map[string]bool // caches whether an Ingress controller may run in a namespace
+	namespacesWithController map[string]bool // caches part of controllerMayRunIn
 
-	policies *policy.Evaluator // nil if pods are not known
+	policies *policy.Evaluator // nil if the pods cannot be read
 }
 
 // Run checks every Service, Ingress, Gateway and route in a namespace, or in all namespaces if it is "". The checks
@@ -38,7 +38,7 @@ func Run(w explain.World, namespace string) Report {
 		reportedProblems:         map[facts.ThirdPartyProblem]bool{},
 	}
 
-	// Skip the details that cost an API request or a search per object.
+	// BulkMode skips the diagnoses that need an API request or a search for each checked object.
 	c.BulkMode = true
 	if c.Pods != nil {
 		c.policies = policy.NewEvaluator(c.Cluster)
@@ -71,7 +71,7 @@ func Run(w explain.World, namespace string) Report {
 	if _, canReadSockets := c.Nodes.CanReadSockets(); !canReadSockets && c.report.Services > 0 {
 		c.addUnchecked("whether programs listen at the ports that pods declare")
 	}
-	// An account that sees only some namespaces cannot tell whether this one exists.
+	// An account that sees only some namespaces cannot tell whether the requested namespace exists.
 	namespaceMissing := !w.FromManifests && namespace != "" && !w.Snapshot.HasNamespace(namespace)
 	if namespaceMissing && w.VisibleNamespaces == nil {
 		c.report.Errors = append(c.report.Errors, fmt.Sprintf("there is no namespace %q", namespace))

@@ -62,7 +62,8 @@ func (c gatewayCheck) checkGateway(g *model.Gateway) {
 	}
 
 	if why, advice, certain := diagnostics.DiagnoseGatewayStatus(g); why != "" {
-		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), g.Ref.Kind, g.Ref.ObjectName, "spec.gatewayClassName", why,
+		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), g.Ref.Kind, g.Ref.ObjectName,
+			"spec.gatewayClassName", why,
 			advice...)
 		if certain {
 			return
@@ -152,7 +153,7 @@ func (c gatewayCheck) checkRoute(r *model.Route) {
 		}
 	}
 
-	// Quote the reported status only if the route has no other finding, which the status would just repeat.
+	// Report a bad route status only if nothing else is wrong with the route. Otherwise the status adds nothing.
 	for i, p := range r.Parents {
 		reason, certain := diagnostics.DiagnoseRouteStatus(r, p)
 		if reason != "" && len(c.report.Findings) == findingsBefore && len(p.Attachments) > 0 {
@@ -192,14 +193,14 @@ func (c gatewayCheck) checkParent(r *model.Route, p model.RouteParent, field str
 	switch {
 	case cause.IsMeshParent(p):
 		c.addUnchecked(fmt.Sprintf("%s at its parent %s, which is no Gateway", r.Ref, p.Ref))
-	case assumed.Synthesized: // the parent was not read, and is only assumed to exist
+	case assumed.Synthesized: // the parent was not read, so minato made up a stand-in
 		c.addUnchecked(assumed.Unchecked...)
 	case reason == "" || (g != nil && !g.Served && g.Controller != ""):
 		// The route is attached, or its Gateway belongs to another controller.
 	case g != nil && slices.ContainsFunc(g.Listeners, isThirdParty):
 		c.addUnchecked(fmt.Sprintf("%s at %s, whose protocols only its controller knows", r.Ref, p.Ref))
 	default:
-		// If the route's status says Accepted all the same, the finding is only a doubt.
+		// If the route's status says Accepted, minato's conclusion may be wrong, so the finding is only Doubtful.
 		accepted := diagnostics.APIOnly && diagnostics.ParentConditions(r, p).IsTrue(model.Accepted)
 		c.addFinding(model.RouteDetached, brokenOrDoubtful(!accepted), r.Ref.Kind, r.Ref.ObjectName, field,
 			"it is not attached: "+reason, advice...)
@@ -240,10 +241,10 @@ func (c gatewayCheck) checkRule(r *model.Route, index int, managed bool) {
 			c.addUnchecked(fmt.Sprintf("backend %s of %s: %s", route.BackendName(b), r.Ref, unknown))
 		case b.Problem != nil:
 			why, advice := diagnostics.DiagnoseBackend(r.Ref, b)
-			// A backend with weight 0 gets no traffic, so its problem is only a doubt.
+			// A backend with weight 0 gets no traffic, so its problem is only Doubtful.
 			entry := addFinding(b.Problem.Code, brokenOrDoubtful(b.Weight > 0), backendField, why, advice...)
 			entry.Cause = b.Problem.Cause
-		// The Service has no usable endpoint. For manifests, that is reported only once, on the Service.
+		// The backend's Service has no usable endpoint. In manifests, only the Service gets a finding for that.
 		case b.Weight > 0 && c.noBackendReasons[b.Service] != "" && !c.FromManifests:
 			addFinding(model.BackendNotReady, Broken, backendField, fmt.Sprintf("its backend is Service %s, and %s", b.Service,
 				c.noBackendReasons[b.Service]))
@@ -278,7 +279,7 @@ func (c gatewayCheck) checkListenerConflicts(r *model.Route) {
 				getsTraffic = getsTraffic || g.ForwardingRoute(l) == r.Ref
 
 				reason, advice := cause.DiagnoseListenerConflict(r, g, l)
-				// The listeners of a synthesized Gateway are only guesses.
+				// Ignore a Gateway that was not read: minato made up its listeners, so a conflict on them proves nothing.
 				if reason == "" || l.Ref != attachment.Listener || c.Assumptions[l.Ref.Owner].Synthesized {
 					continue
 				}
@@ -313,7 +314,8 @@ func (c gatewayCheck) checkBackendTLSPolicy(p *model.BackendTLSPolicy) {
 		reason += ", so it does not turn on TLS for that target"
 	}
 
-	// A policy that lost a conflict breaks nothing, because the older policy still configures TLS for the backend.
+	// "Conflicted" breaks nothing: an older BackendTLSPolicy has the same target, and still configures TLS for it.
 	isBroken := managed && !accepted.True && accepted.Reason != "Conflicted"
-	c.addFinding(model.PolicyInvalid, brokenOrDoubtful(isBroken), p.Ref.Kind, p.Ref.ObjectName, field, "it "+reason, advice...)
+	c.addFinding(model.PolicyInvalid, brokenOrDoubtful(isBroken), p.Ref.Kind, p.Ref.ObjectName,
+		field, "it "+reason, advice...)
 }

@@ -10,9 +10,9 @@ import (
 	"minato/internal/model"
 )
 
-// IgnoreAnnotated moves findings to Ignored if their object lists their code in model.IgnoreAnnotation. annotation
-// returns the value of that annotation for an object. For a finding about a call, the annotations of the pod and of the
-// ConfigMap count too.
+// IgnoreAnnotated moves a finding to r.Ignored if the object's ignore annotation (model.IgnoreAnnotation) lists the
+// finding's code. The annotation func returns that annotation for an object. For a finding about a Call, the calling
+// pod and the ConfigMap with the address may carry the annotation too.
 func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 	r.moveToIgnored(func(f Entry) bool {
 		codeList := annotation(f.Object())
@@ -26,13 +26,13 @@ func (r *Report) IgnoreAnnotated(annotation func(model.ObjectRef) string) {
 			}
 		}
 
-		// The codes are separated by commas or white space.
 		codes := strings.FieldsFunc(codeList, func(c rune) bool { return c == ',' || c <= ' ' })
 		return slices.ContainsFunc(codes, func(code string) bool { return strings.EqualFold(code, string(f.Code)) })
 	})
 }
 
-// Exception ignores findings with a given code: all of them, or only those of one object, file or directory.
+// Exception is one --ignore argument. It matches the findings with a code, optionally only in one object, file or
+// directory.
 type Exception struct{ code, scope string }
 
 var exceptionPattern = regexp.MustCompile(`^([A-Za-z]+)(?:=(.+))?$`)

@@ -19,7 +19,8 @@ type ingressCheck struct{ *checker }
 func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	c.reportAnnotationErrors(ingress.Ref(ing.Name), metadataAnnotationsField, ing.Findings)
 	if why, advice, certain := c.Ingresses().DiagnoseUnclaimed(ing); why != "" {
-		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), "Ingress", ing.Name, "spec.ingressClassName", why, advice...)
+		c.addFinding(model.ClassUnserved, brokenOrDoubtful(certain), "Ingress", ing.Name,
+			"spec.ingressClassName", why, advice...)
 	}
 
 	seen := map[model.IngressBackend]bool{}
@@ -31,7 +32,7 @@ func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	}
 
 	canaryPaths := c.RoutePlan("").CanaryPaths(ing)
-	// Flagger copies the default backend into a canary Ingress, where it has no effect.
+	// Skip the default backend of a canary Ingress: it has no effect there, and Flagger merely copies it over.
 	if ing.DefaultBackend != nil && len(canaryPaths) == 0 {
 		checkBackendOnce(*ing.DefaultBackend, "spec.defaultBackend.service")
 	}
@@ -41,7 +42,7 @@ func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	for r, rule := range ing.Rules {
 		for p, path := range rule.Paths {
 			if ingress.IsCopiedPath(canaryPaths, rule.Host, path) {
-				continue // reported for the main Ingress
+				continue // the canary only repeats a path of its main Ingress, which is checked itself
 			}
 			if !redirects {
 				checkBackendOnce(path.Backend, fmt.Sprintf("spec.rules[%d].http.paths[%d].backend.service", r, p))
@@ -51,7 +52,8 @@ func (c ingressCheck) checkIngress(ing *model.Ingress) {
 	}
 
 	findings := c.RoutePlan("").Findings(ing.Name)
-	// An Ingress with unsupported access control fails closed, unless another controller may be serving it.
+	// minato refuses all requests to an Ingress whose access control it does not support. Do not report that if
+	// ingress-nginx may still be serving the Ingress.
 	if (!c.APIOnly || !ing.TakenOver) && ing.Served && findings.Has(model.Closed) {
 		c.addFinding(model.Closed, Broken, "Ingress", ing.Name, "metadata.annotations",
 			"it asks for protection that minato cannot give, so its requests are refused", findings.Texts()...)
@@ -86,8 +88,8 @@ func (c ingressCheck) checkCertificates(ing *model.Ingress) {
 	}
 }
 
-// ingressWithBackendSettings returns the Ingress whose annotations decide how the proxy connects to backend b of Ingress i. That is i
-// itself, unless i is a canary.
+// ingressWithBackendSettings returns the Ingress whose annotations decide how the proxy connects to backend b. That is
+// normally i. If i is a canary, it is the main Ingress whose traffic i shares.
 func (c ingressCheck) ingressWithBackendSettings(i *model.Ingress, b model.IngressBackend) *model.Ingress {
 	for _, p := range c.RoutePlan("").CanaryPaths(i) {
 		if !p.SameBackend && p.Backend == b {
@@ -131,11 +133,12 @@ func (c *checker) checkBackendProtocol(
 			pod = &p
 		}
 
-		// Ask only about the backend. Uncertainty about what the proxy sends merely lowers the severity.
+		// Diagnose as if the proxy's protocol were certain. If it is only a guess, the finding becomes Doubtful.
 		certainHop := h
 		certainHop.Uncertain = false
 		if d, certain := cause.DiagnoseProtocol(certainHop, s, pod, b.Addr.Port()); certain {
-			c.addFinding(model.BackendProtocol, brokenOrDoubtful(!h.Uncertain), object.Kind, object.ObjectName, field, d.Text, d.Fix)
+			c.addFinding(model.BackendProtocol, brokenOrDoubtful(!h.Uncertain), object.Kind,
+				object.ObjectName, field, d.Text, d.Fix)
 		}
 		return
 	}
@@ -158,7 +161,8 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 			fmt.Sprintf("there is no Service %s", name), advice...)
 		entry.Cause = problem.Cause
 	case problem.Is(model.BackendPortMissing):
-		// A third-party controller may accept a targetPort here, as ingress-nginx does. Then it is only a doubt.
+		// ingress-nginx lets a backend name the Service's targetPort instead of its port. If such a controller may serve the
+		// Ingress and the targetPort matches, the finding is only Doubtful.
 		lenient := *ing
 		lenient.AllowTargetPorts = c.APIOnly && ing.TakenOver
 		certain := route.BackendProblem(c.Snapshot, &lenient, b) != nil
@@ -171,7 +175,7 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 	case c.noBackendReasons[name] != "" && ing.Canary != nil && ing.Canary.IsInactive():
 		// An idle canary needs no endpoints. Flagger scales it to zero between releases.
 	case c.noBackendReasons[name] != "" && !c.FromManifests:
-		// The Service has no usable endpoint. For manifests, that is reported only once, on the Service.
+		// The backend's Service has no usable endpoint. In manifests, only the Service gets a finding for that.
 		c.addFinding(model.BackendNotReady, Broken, "Ingress", ing.Name, field+".name",
 			fmt.Sprintf("its backend is Service %s, and %s", name, c.noBackendReasons[name]))
 	case ing.Served:
@@ -180,7 +184,7 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 		const managed = true
 		c.checkBackendPolicies(ref, field+".name", name, port, managed)
 
-		// The protocol that the proxy sends is known only if the annotations are read as ingress-nginx reads them.
+		// minato knows which protocol the proxy sends only if the controller understands ingress-nginx's annotations.
 		main := c.ingressWithBackendSettings(ing, b)
 		if _, likelyNginx := c.Ingresses().IsNginxCompatible(main); likelyNginx && !main.Passthrough &&
 			len(main.Findings) == 0 {
@@ -190,19 +194,19 @@ func (c ingressCheck) checkIngressBackend(ing *model.Ingress, b model.IngressBac
 	}
 }
 
-// addIngressNotes adds a note for each part of an Ingress that has no effect. If the cluster is seen only through its
-// API, another controller may serve the Ingress, so it keeps only the notes that apply there too.
+// addIngressNotes adds a note for each part of an Ingress that has no effect. In a cluster that is read only through
+// its API, another controller may serve the Ingress, so notes about minato's own limits are left out.
 func (c ingressCheck) addIngressNotes(i *model.Ingress, findings model.Findings) {
 	for _, f := range findings {
 		if f.Cause.Kind == model.KindAnnotation {
-			continue // see reportAnnotationErrors
+			continue // reportAnnotationErrors has reported it
 		}
 
 		include := !c.APIOnly // another controller may support what minato does not
 		switch f.Code {
 		case model.BackendMissing, model.BackendPortMissing, model.BackendInvalid, model.CertificateMissing:
 			include = false // already reported as findings
-		case model.PathTaken: // the table mixes all classes, but third-party controllers conflict only within one
+		case model.PathTaken: // in other controllers, paths conflict only within one IngressClass
 			older := c.Snapshot.Ingress(f.Cause.ObjectName)
 			include = include || (older != nil && older.Class == i.Class)
 		case model.SettingIgnored: // in ingress-nginx too, the main Ingress overrides a canary's settings

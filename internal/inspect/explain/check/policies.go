@@ -19,7 +19,7 @@ func (c *checker) reportPolicyOutage(object model.ObjectRef, field string, o pol
 		return
 	}
 
-	// A policy that minato does not evaluate may allow the connection, so the outage is only listed as unchecked.
+	// A third-party policy that minato cannot evaluate may allow the connection, so list the outage as "not checked".
 	other, hasUnevaluated := c.policies.FindUnevaluatedPolicy(object.Namespace)
 	if hasUnevaluated && o.Code.Doc().ChangedBy&model.UnreadPolicies != 0 {
 		c.addUnchecked(fmt.Sprintf("%s: %s: %s may allow it", object, o.Text, other))
@@ -61,7 +61,8 @@ func (c *checker) checkBackendPolicies(
 	case managed && (object.Kind == model.KindTCPRoute || object.Kind == model.KindUDPRoute):
 		c.reportPolicyOutage(object, field, p.DeniesExternalClients(true))
 	case c.PoliciesEnforced:
-		c.reportPolicyOutage(object, field, p.DeniesProxy(func() bool { return c.controllerMayRunIn(object, name.Namespace) }))
+		c.reportPolicyOutage(object, field,
+			p.DeniesProxy(func() bool { return c.controllerMayRunIn(object, name.Namespace) }))
 	}
 }
 
@@ -90,7 +91,6 @@ func (c *checker) checkNetworkPolicies(namespace string) {
 	if namespace == "" && c.VisibleNamespaces != nil {
 		namespaces = c.VisibleNamespaces
 	} else if namespace == "" {
-		// Check every namespace that has a policy.
 		used := map[string]bool{}
 		for _, p := range c.Pods.NetworkPolicies("") {
 			used[p.Namespace] = true
@@ -104,7 +104,7 @@ func (c *checker) checkNetworkPolicies(namespace string) {
 
 	for _, namespace := range namespaces {
 		for _, m := range c.policies.Misconfigurations(namespace) {
-			// A mistake without a code is something that could not be checked. reportPolicyOutage skips it.
+			// An entry without a code only says what could not be checked. It does not become a finding.
 			if m.Code == "" {
 				c.addUnchecked(m.Text)
 			}

@@ -39,15 +39,15 @@ type Entry struct {
 	Position  string     `json:"position,omitempty"` // FILE:LINE, for manifests
 	File      string     `json:"file,omitempty"`     // the file of Position, with forward slashes; empty for stdin
 	Line      int        `json:"line,omitempty"`
-	Roots     []string   `json:"roots,omitempty"` // the kustomizations, or Flux or Argo CD roots, that include it
-	// Setting is the environment variable, file or command that contains the address. It is set only for findings about
-	// calls.
+	Roots     []string   `json:"roots,omitempty"` // the top-level kustomizations, or Flux or Argo CD objects, it is in
+	// Setting is set only for a finding about a Call. It names the environment variable, file or command that contains the
+	// called address.
 	Setting string   `json:"setting,omitempty"`
 	Reason  string   `json:"reason"`
 	Advice  []string `json:"advice,omitempty"`
 
 	Cause model.ObjectRef `json:"-"` // the object at fault, such as a missing Service; may be zero
-	Call  *Call           `json:"-"` // the call that Setting configures
+	Call  *Call           `json:"-"` // set only for a finding about a Call
 }
 
 // Call is an address that a workload is configured to call, with the verdict for a connection to it.
@@ -67,7 +67,7 @@ type Call struct {
 
 	Pod        model.ObjectName `json:"-"` // a representative pod of the workload
 	SettingRef facts.Setting    `json:"-"`
-	Address    string           `json:"-"` // To, in the form that explain.Query expects
+	Address    string           `json:"-"` // the To field, rewritten as a destination for explain.Query
 	Port       uint16           `json:"-"` // the port of To; 0 if unknown
 }
 
@@ -89,16 +89,16 @@ func (f Entry) String() string {
 
 // Report is the result of `minato explain --all`.
 type Report struct {
-	Namespace  string   `json:"namespace,omitempty"` // empty: all were checked
-	Services   int      `json:"services"`            // how many were checked
+	Namespace  string   `json:"namespace,omitempty"` // empty if all namespaces were checked
+	Services   int      `json:"services"`            // the number of Services that were checked
 	Ingresses  int      `json:"ingresses"`
 	Gateways   int      `json:"gateways,omitempty"`
 	Routes     int      `json:"routes,omitempty"`
 	Findings   []Entry  `json:"findings"` // the worst first
 	Notes      []Entry  `json:"notes,omitempty"`
 	NotChecked []string `json:"notChecked,omitempty"`
-	Errors     []string `json:"errors,omitempty"`  // about objects that could not be read
-	Invalid    []Entry  `json:"invalid,omitempty"` // the Errors that concern manifests, as findings
+	Errors     []string `json:"errors,omitempty"`  // messages about objects that could not be read
+	Invalid    []Entry  `json:"invalid,omitempty"` // structured form of those Errors that are about manifests
 
 	Calls []*Call `json:"calls,omitempty"`
 
@@ -113,7 +113,7 @@ type Report struct {
 	NotRendered int `json:"notRendered,omitempty"`
 }
 
-// AllErrors returns the Errors as findings. One that is not about a manifest has only a Reason.
+// AllErrors returns r.Errors as entries. An error that is not about a manifest becomes an entry with only a Reason.
 func (r Report) AllErrors() []Entry {
 	entries := slices.Clone(r.Invalid)
 	listed := map[string]bool{}
@@ -128,8 +128,8 @@ func (r Report) AllErrors() []Entry {
 	return entries
 }
 
-// Merge adds the report of another root, whose name may be empty. A finding that an earlier root already has at the
-// same position is not repeated; root is added to its Roots instead.
+// Merge adds the report for another root (a top-level kustomization, or Flux or Argo CD object) to r. root may be "".
+// If r already has the same finding at the same position, Merge only adds root to that finding's Roots.
 func (r *Report) Merge(other Report, root string) {
 	var roots []string
 	if root != "" {
@@ -146,7 +146,7 @@ func (r *Report) Merge(other Report, root string) {
 	r.Findings = mergeEntries(r.Findings, other.Findings, roots)
 	r.Notes = mergeEntries(r.Notes, other.Notes, roots)
 	r.Ignored = mergeEntries(r.Ignored, other.Ignored, roots)
-	// "broken" sorts before "doubtful".
+	// Put the worst first. Alphabetical order does that, because "broken" sorts before "doubtful".
 	slices.SortStableFunc(r.Findings, func(a, b Entry) int { return cmp.Compare(a.Severity, b.Severity) })
 
 	listed := map[Call]bool{}
@@ -170,8 +170,8 @@ func (r *Report) Merge(other Report, root string) {
 	r.NotRendered += other.NotRendered
 }
 
-// mergeEntries appends the added entries, which come from roots, to entries. If entries already has the same finding,
-// it only extends that finding's Roots.
+// mergeEntries appends added to entries, and sets the Roots of each new entry to roots. For a finding that entries
+// already has, it only extends the Roots.
 func mergeEntries(entries, added []Entry, roots []string) []Entry {
 	numEarlier := len(entries)
 	for _, f := range added {
@@ -185,7 +185,7 @@ func mergeEntries(entries, added []Entry, roots []string) []Entry {
 	return entries
 }
 
-// isDuplicateOf reports whether f is the same finding as one from an earlier root.
+// isDuplicateOf reports whether f and earlier describe the same mistake at the same place.
 func (f Entry) isDuplicateOf(earlier Entry) bool {
 	samePlace := earlier.Position == f.Position && earlier.Field == f.Field
 	sameKind := earlier.Code == f.Code && earlier.Severity == f.Severity
@@ -193,8 +193,8 @@ func (f Entry) isDuplicateOf(earlier Entry) bool {
 	return samePlace && sameKind && sameCall && (f.Field != "" || earlier.Reason == f.Reason)
 }
 
-// ExitCode returns the exit code of `minato explain --all`. A setting may be unused, so the findings about calls count
-// only if strict is set.
+// ExitCode returns the exit code of `minato explain --all`. A doubtful finding about a Call counts only if strict is
+// set, because the workload may never use the address that it is configured with.
 func (r Report) ExitCode(strict bool) int {
 	switch {
 	case len(r.Errors) > 0:
@@ -207,8 +207,8 @@ func (r Report) ExitCode(strict bool) int {
 	return 0
 }
 
-// Count returns the number of objects whose worst finding has the given severity. It relies on Findings being sorted
-// worst first. An object in different roots counts once for each.
+// Count returns the number of objects whose worst finding has the given severity. r.Findings must be sorted worst
+// first. Objects with the same name in different Roots count separately.
 func (r Report) Count(severity Severity) (n int) {
 	type objectKey struct{ kind, namespace, name, root string }
 	seen := map[objectKey]bool{}
@@ -225,7 +225,8 @@ func (r Report) Count(severity Severity) (n int) {
 	return n
 }
 
-// DropRepeatedCalls removes the findings about calls that only repeat that a workload cannot reach DNS.
+// DropRepeatedCalls removes the findings that a Call fails because NetworkPolicies block DNS, if another finding
+// already says that DNS is blocked in that namespace.
 func (r *Report) DropRepeatedCalls() {
 	blocked := map[string]bool{} // by namespace
 	for _, f := range slices.Concat(r.Findings, r.Ignored) {

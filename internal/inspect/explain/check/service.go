@@ -30,7 +30,7 @@ func newServiceCheck(base *checker) *serviceCheck {
 // checkService checks the annotations, address conflicts, endpoints, ports and load balancer of a Service.
 func (c *serviceCheck) checkService(s *model.Service) {
 	c.reportAnnotationErrors(explain.ServiceRef(s.Name), metadataAnnotationsField, s.Findings)
-	// The Service belongs to a Gateway, and the check of that Gateway covers everything but the announcement.
+	// For a Gateway's own Service, check only the load balancer address. checkGateway covers the rest.
 	if s.GatewayUID != "" {
 		hasNoTargets := len(s.Shares) == 0 && len(slices.Collect(s.AllBackends())) == 0
 		if len(s.LoadBalancerAddrs) > 0 && !c.FromManifests && !hasNoTargets {
@@ -117,7 +117,7 @@ func (c *serviceCheck) checkHasBackends(s *model.Service) bool {
 	if hasEndpoints {
 		reason = "none of its endpoints is ready"
 	}
-	if len(s.Ports) > 0 && len(c.SelectedPods(s)) > 0 && !hasEndpoints { // the pods may lack the ports
+	if len(s.Ports) > 0 && len(c.SelectedPods(s)) > 0 && !hasEndpoints { // blame the targetPort
 		frontend = &model.Frontend{PortName: s.Ports[0].Name, Protocol: s.Ports[0].Protocol}
 		field = "spec.ports[0].targetPort"
 	}
@@ -153,12 +153,13 @@ func (c *serviceCheck) checkPort(s *model.Service, index int) {
 	_, canReadSockets := c.Nodes.CanReadSockets()
 	switch {
 	case s.Headless && (!ready || len(portCheck.SuspectPods) > 0) && canReadSockets:
-		// Clients of a headless Service connect to the pods directly, and may use ports that it does not list.
+		// Not a problem: clients of a headless Service connect to the pods directly, and may use other ports.
 	case !ready:
 		var r explain.Result
 		f := &model.Frontend{PortName: p.Name, Protocol: p.Protocol}
 		c.DiagnoseNoBackends(s, f, c.ServiceEndpoints(s, &r), &r)
-		c.addFinding(model.NoEndpoints, brokenOrDoubtful(!s.Headless), "Service", s.Name, field, name+" has no ready endpoint",
+		c.addFinding(model.NoEndpoints, brokenOrDoubtful(!s.Headless), "Service", s.Name, field,
+			name+" has no ready endpoint",
 			r.Advice...)
 	case len(portCheck.SuspectPods) > 0 && !portCheck.FirstSuspect.WeakDoubt:
 		advice := []string{portCheck.Advice()}
@@ -216,7 +217,7 @@ func (c *serviceCheck) checkBGPAddress(s *model.Service, a *announce.Announcemen
 		c.addFinding(model.AddressUnreachable, brokenOrDoubtful(certain), "Service", s.Name, "spec.type", why, advice...)
 	}
 
-	// An address that is also meant for the LAN may still work through BGP, so a failure there is only a doubt.
+	// If the address also uses layer 2, check that too. A failure there is only Doubtful, as BGP may still work.
 	if !a.UsesLayer2() {
 		return
 	}

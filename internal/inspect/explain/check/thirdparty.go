@@ -23,7 +23,7 @@ func (c *checker) checkTraefikRoutes(namespace string) {
 		if namespace != "" && r.Ref.Namespace != namespace {
 			continue
 		}
-		// An object has one entry for each of its routes. Count it, and report it, only at the first.
+		// A Traefik object with several routes appears here once per route. Count and report the object only once.
 		if r.Index == 0 {
 			c.report.Routes++
 		}
@@ -45,7 +45,7 @@ func (c *checker) checkTraefikRoute(r *facts.TraefikRoute) {
 		switch {
 		// The port is unknown, or the backend gets no traffic.
 		case port == nil || b.Share == 0:
-		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // for manifests, only the Service is reported
+		case c.noBackendReasons[b.Service] != "" && !c.FromManifests: // in manifests, only the Service gets this
 			finding := model.BackendNotReady.Findingf("its backend is Service %s, and %s", b.Service,
 				c.noBackendReasons[b.Service])
 			c.addProblemOnce(facts.ThirdPartyProblem{Object: b.Object, Field: b.Field + ".name", Finding: finding}, Broken)
@@ -70,8 +70,8 @@ func (c *checker) addProblemOnce(p facts.ThirdPartyProblem, s Severity) {
 	}
 }
 
-// checkThirdPartyPolicies reports policies of other APIs than NetworkPolicy that have no effect, or whose effect is not
-// known.
+// checkThirdPartyPolicies reports the third-party network policies, such as Calico's or Cilium's, that have no effect
+// or that minato cannot evaluate.
 func (c *checker) checkThirdPartyPolicies(namespace string) {
 	inScope := func(o model.ObjectRef) bool { return namespace == "" || o.Namespace == "" || o.Namespace == namespace }
 	if kinds := c.ThirdParty.UnreadPolicies; len(kinds) > 0 && !c.IsInstance {
