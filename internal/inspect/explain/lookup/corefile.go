@@ -71,7 +71,7 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 		l.result.FailLookup(model.NameOverridden, "the Corefile answers for %s before it looks at Services: %s", name,
 			record.Steps[len(record.Steps)-1].Answer)
 		l.result.Advise("hosts and template pass other names on only with `fallthrough`, and the block needs `kubernetes`")
-	// Otherwise the Corefile is blamed only for an external name, exactly as the client wrote it.
+	// Do not blame the Corefile for a name inside the cluster, or for one that the search path has produced.
 	case name != record.Name || !l.isExternalName(name):
 		return false
 	case (answer.RewrittenName != "" && !answer.NeedsUpstream) || answer.AnsweredBy != "":
@@ -86,20 +86,21 @@ func (l *lookup) failIfCorefileOverrides(name string, answer dns.Resolution) boo
 	return true
 }
 
-// finishIfCannotQueryUpstream finishes the lookup if only upstream servers that explain cannot query know the answer for
-// name. It reports whether it did.
+// finishIfCannotQueryUpstream ends the lookup if name is outside the cluster and explain cannot ask the DNS servers
+// that would know it. It reports whether it ended the lookup.
 func (l *lookup) finishIfCannotQueryUpstream(name string, answer dns.Resolution) bool {
-	// Skip names that the client probably did not mean to resolve outside the cluster.
 	meantAsExternal := (answer.CNAME != "" && strings.Contains(name, ".")) ||
 		(l.isExternalName(l.result.Lookup.Name) && answer.CNAME == "")
-	// A stub domain has its own upstream servers. Looking up "invalid" reveals the default ones, for comparison.
+	// A stub domain is a zone that the Corefile forwards to its own servers. Detect one by comparing with the servers for
+	// the name "invalid", which are the default ones.
 	inStubDomain := l.APIOnly && len(answer.Upstreams) > 0 &&
 		!slices.Equal(answer.Upstreams, l.queryClusterDNS("invalid").Upstreams)
 	if !meantAsExternal || (!l.skipsUpstream() && !inStubDomain) {
 		return false
 	}
 
-	// Upstream servers rarely know a name built from the search path, unless they serve its stub domain.
+	// A name with a search domain appended is unlikely to exist upstream, so let the search go on. The exception is a name
+	// in a stub domain outside the cluster domain.
 	fromSearchPath := answer.CNAME == "" && answer.RewrittenName == "" && name != l.result.Lookup.Name
 	if fromSearchPath && (!inStubDomain || strings.HasSuffix(name, "."+l.Zone.Domain)) {
 		return false
@@ -117,10 +118,10 @@ func (l *lookup) finishIfCannotQueryUpstream(name string, answer dns.Resolution)
 	return true
 }
 
-// skipsUpstream reports whether names outside the cluster are left unresolved.
+// skipsUpstream reports whether explain sends no real DNS queries, so that external names stay unresolved.
 func (l *lookup) skipsUpstream() bool { return l.FromManifests || l.BulkMode }
 
-// finishAtExternalName finishes the lookup at an external name that only the given servers can resolve.
+// finishAtExternalName ends the lookup without an address, and records that resolving name is up to servers.
 func (l *lookup) finishAtExternalName(name, servers string) {
 	l.result.Lookup.ExternalName = name
 	l.result.Deliver("%s is outside the cluster, and is left to %s", name, servers)

@@ -22,13 +22,13 @@ type lookup struct {
 	to     explain.Destination
 	result *explain.Result
 
-	domain             string // the cluster domain, or an additional domain of the cluster that the name is in
+	domain             string // the cluster domain, or the extra cluster domain that the name ends in
 	upstreamErr        error  // the first failure of the upstream servers
 	hiddenNamespaceErr error  // set if the name may be in a namespace whose Services cannot be listed
 }
 
-// Resolve returns the address that the destination's name resolves to, or the headless Service with that name. If it
-// returns neither, it has already set the verdict in r, or it returns an error.
+// Resolve returns the address that the destination's name resolves to, or the headless Service with that name. If there
+// is neither, it records the verdict in r, or returns an error.
 func Resolve(c *cause.Cluster, to explain.Destination, r *explain.Result) (addr netip.Addr, headless *model.Service,
 	err error) {
 	l := lookup{Cluster: c, from: r.From, to: to, result: r, domain: c.Zone.Domain}
@@ -74,7 +74,7 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 		return addr, nil
 	}
 
-	// The name may be in an additional domain of the cluster. Use that domain for the diagnosis and the suggestions.
+	// A cluster can have extra domains. If the name is in one of them, use that domain in messages and suggestions.
 	if domain := l.Zone.MatchDomain(record.Name); domain != l.domain {
 		answer := l.queryClusterDNS(record.Name)
 		answeredByCluster := !answer.NeedsUpstream && answer.AnsweredBy == "" && answer.RewrittenName == ""
@@ -86,9 +86,8 @@ func (l *lookup) run() (addr netip.Addr, headless *model.Service) {
 	return l.searchClusterDNS(res)
 }
 
-// searchClusterDNS queries the cluster's DNS for each name of the search path, until one has an address or fails for
-// good. It returns the address, or the headless Service with that name. If it returns neither, the verdict is set, or
-// else hiddenNamespaceErr.
+// searchClusterDNS queries the cluster's DNS for each name of the search path in turn. It returns the first address
+// found, or the headless Service with that name. Otherwise it sets the verdict or l.hiddenNamespaceErr.
 func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *model.Service) {
 	record := l.result.Lookup
 	for _, name := range res.candidateNames(l.to.Name) {
@@ -128,7 +127,8 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 			return record.Chosen, nil
 		}
 
-		// This name has no address. Try the next one, unless this is the external name itself or an alias of one.
+		// No address yet. Try the next search domain, unless the upstream servers were just asked for the client's original
+		// name or for the target of a CNAME.
 		if !answer.NeedsUpstream || (answer.CNAME == "" && name != record.Name) {
 			continue
 		}
@@ -144,11 +144,11 @@ func (l *lookup) searchClusterDNS(res resolver) (addr netip.Addr, headless *mode
 	return addr, suggester{l}.explainFailure(record.Steps)
 }
 
-// warnIfSearchPathShadows adds a doubt if a search domain answered for a name that also resolves by itself, to a
-// different address.
+// warnIfSearchPathShadows warns if the search path hijacks an external name. That happens if answered, which is the
+// name plus a search domain, has a different address than the name itself.
 func (l *lookup) warnIfSearchPathShadows(answered string) {
 	record := l.result.Lookup
-	if !strings.Contains(record.Name, ".") { // such names are what the search path is for
+	if !strings.Contains(record.Name, ".") { // a name without a dot is meant to use the search path
 		return
 	}
 
@@ -219,9 +219,9 @@ func (l *lookup) describeAnswer(name string, answer dns.Resolution, err error) s
 	return code
 }
 
-// failExternalNameService fails the lookup at an ExternalName Service whose external target cname has no address.
+// failExternalNameService fails the lookup of an ExternalName Service whose target, cname, has no address.
 func (l *lookup) failExternalNameService(cname string, err error) {
-	// A target like NAME or NAME.NAMESPACE may be meant as a Service; see the advice below.
+	// A target like NAME or NAME.NAMESPACE may be meant as a Service, so work out that Service's namespace.
 	labels := strings.Split(cname, ".")
 	namespace := l.from.Namespace
 	if len(labels) == 2 {
@@ -279,7 +279,7 @@ func (l *lookup) resolveWithoutClusterDNS(res resolver) netip.Addr {
 		return netip.Addr{}
 	}
 
-	// The name does not resolve. If that yields no advice for a URL from the LAN, look for similar Ingress hosts.
+	// The name does not resolve. For a URL requested from the LAN, suggest similar Ingress hosts as a last resort.
 	l.failWithoutClusterDNS(res)
 	if l.to.URL != nil && l.from.Kind == explain.FromLAN && len(l.result.Advice) == 0 {
 		l.failUnknownHost()
@@ -343,8 +343,8 @@ func IntendedService(w *explain.World, to explain.Destination) *model.Service {
 	return nil
 }
 
-// isExternalName reports whether a name seems to be outside the cluster. Its last label must not be a namespace, and in
-// a name of two labels it must be a top-level domain.
+// isExternalName guesses whether a name is outside the cluster. "a.b" is external if b is a top-level domain, and
+// "a.b.c" always is, unless the last label is a namespace or the name ends in .svc or the cluster domain.
 func (l *lookup) isExternalName(name string) bool {
 	i := strings.LastIndexByte(name, '.')
 	if i < 0 || name[i:] == ".svc" || strings.HasSuffix(name, "."+l.domain) {
@@ -355,8 +355,8 @@ func (l *lookup) isExternalName(name string) bool {
 	return !l.Snapshot.HasNamespace(lastLabel) && (strings.Count(name, ".") > 1 || explain.IsTopLevelDomain(lastLabel))
 }
 
-// ingressAddr returns the address at which Ingresses are served if one has a rule for host, and an invalid address
-// otherwise. The real answer comes from external DNS, which should point to this address.
+// ingressAddr returns the address of the Ingress proxy if some Ingress has a rule for host, and the zero Addr
+// otherwise. It stands in for the external DNS record of host, which should point to that address.
 func (l *lookup) ingressAddr(host string) netip.Addr {
 	if l.to.URL == nil {
 		return netip.Addr{}
@@ -400,7 +400,7 @@ func (l *lookup) failUnknownHost() {
 	}
 
 	hostnames, hints := l.Gateways().Hostnames(l.to.Name)
-	// The cluster has routes too, so replace the reason with one that mentions them.
+	// If the cluster has Gateway API routes, mention them in the reason too.
 	if l.Snapshot.GatewayAPI.Routes.Len() > 0 {
 		l.result.FailLookup(model.RouteMissing,
 			"DNS outside the cluster answers for %s, and no Ingress or route has a rule for it", l.to.Name)
@@ -418,8 +418,8 @@ func (l *lookup) failUnknownHost() {
 	}
 }
 
-// ingressClassAddr returns the address at which the Ingresses of a class are served; "" is the shared address. It falls back
-// to a node's address.
+// ingressClassAddr returns the address that serves the Ingresses of a class. The class "" stands for all classes
+// without a dedicated address. If no address is known, it returns that of a node.
 func (l *lookup) ingressClassAddr(class string) netip.Addr {
 	if s := l.Snapshot.Service(model.ClassService(class)); s != nil && class != "" {
 		if all := slices.Concat(s.LoadBalancerAddrs, s.ClusterIPs); len(all) > 0 {
@@ -429,7 +429,7 @@ func (l *lookup) ingressClassAddr(class string) netip.Addr {
 
 	// Otherwise take the address from the status of any served Ingress of the class.
 	for i := range l.Snapshot.Ingresses() {
-		// An explicitly published address may be outside the cluster.
+		// Skip an address set with the controller's publish flags, because it may be outside the cluster.
 		published := i.TakenOverConfig != nil && len(i.TakenOverConfig.Flags.PublishAddresses) > 0
 		if i.Served && i.DedicatedClass == class && len(i.Addrs) > 0 && !published {
 			return i.Addrs[0]

@@ -20,8 +20,8 @@ type resolver struct {
 	usesClusterDNS   bool
 	searchDomains    []string
 	ndots            int
-	nonDefaultReason string // why the settings differ from the default
-	clusterDNSAdvice string // how to use the cluster's DNS, if it is not used
+	nonDefaultReason string
+	clusterDNSAdvice string // how to make the client use the cluster's DNS, if it does not
 }
 
 func (r resolver) String() string {
@@ -49,7 +49,7 @@ func UsesClusterDNS(w *explain.World, o explain.Origin) bool {
 func resolverForOrigin(w *explain.World, o explain.Origin) resolver {
 	pod := o.Pod
 	if pod == nil {
-		// "Any pod" has the default DNS settings.
+		// The user named no specific pod, so assume the default DNS settings.
 		pod = &model.Pod{DNSPolicy: "ClusterFirst"}
 		if o.Kind != explain.FromPod {
 			return resolver{}

@@ -14,8 +14,8 @@ import (
 // suggester works out what the user probably meant by a name that does not resolve.
 type suggester struct{ *lookup }
 
-// explainFailure explains why no lookup step returned an address, for the name that the user most likely meant. If that
-// name belongs to a headless Service, it returns the Service, because the cause lies in its endpoints.
+// explainFailure records why the name did not resolve, and suggests what the user may have meant. If the name belongs
+// to a headless Service, it returns that Service instead, so that the caller can diagnose its endpoints.
 func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.Service) {
 	intended := sg.intendedName(steps)
 	defer sg.recordMissingService(intended)
@@ -24,13 +24,13 @@ func (sg suggester) explainFailure(steps []explain.LookupStep) (headless *model.
 		return nil
 	}
 
-	// If namespaces cannot be listed, the top-level domain of an external name looks like a hidden namespace.
+	// Report a namespace that the account may not read. In "example.com", though, "com" is not a namespace.
 	namespace := sg.NamespaceFromFQDN(intended)
 	if !sg.IsNamespaceVisible(namespace) && !slices.Contains([]string{"com", "org", "net", "io"}, namespace) {
 		sg.hiddenNamespaceErr = explain.HiddenNamespaceError(namespace)
 		return nil
 	}
-	// Searching for similar names is expensive, so a bulk check has a budget for it.
+	// Searching for similar names is expensive, so `explain --all` limits the total number of names it compares.
 	if sg.BulkMode && !sg.reserveSearchBudget(namespace) {
 		sg.result.FailLookup(model.NameMissing, "%s does not resolve", sg.result.Lookup.Name)
 		return nil
@@ -89,8 +89,8 @@ func (sg suggester) hasRequestedPort(s *model.Service) bool {
 		slices.ContainsFunc(s.Ports, func(p model.Port) bool { return p.Port == port })
 }
 
-// recordMissingService records which Service a failed name refers to, so that the caller can look for it in sources
-// that were not read.
+// recordMissingService stores in the result which Service fqdn would belong to. The caller can then check whether that
+// Service may exist in a place that was not read, such as an unrendered chart.
 func (sg suggester) recordMissingService(fqdn string) {
 	short, ok := strings.CutSuffix(fqdn, ".svc."+sg.domain)
 	labels := strings.Split(short, ".")
@@ -99,8 +99,8 @@ func (sg suggester) recordMissingService(fqdn string) {
 	}
 }
 
-// reserveSearchBudget charges the cost of a search for similar names in a namespace. It returns false if the budget is
-// already exhausted.
+// reserveSearchBudget deducts the cost of searching a namespace for similar names from the limit that all searches
+// share. It returns false if that limit is already used up.
 func (sg suggester) reserveSearchBudget(namespace string) bool {
 	if sg.SearchBudgetExhausted() {
 		return false
@@ -112,8 +112,8 @@ func (sg suggester) reserveSearchBudget(namespace string) bool {
 	return true
 }
 
-// suggestServices suggests existing Services in a namespace in place of the missing one that the client named. If a
-// similar one has the requested port, it also changes the code from NameMissing to NameMistaken.
+// suggestServices suggests existing Services in a namespace in place of the missing one. If a Service with a similar
+// name has the requested port, the name counts as a typo (NameMistaken) rather than as missing.
 func (sg suggester) suggestServices(namespace, intended string) {
 	intended, _, _ = strings.Cut(intended, ".")
 	var names, similar []string
@@ -121,7 +121,7 @@ func (sg suggester) suggestServices(namespace, intended string) {
 		name := s.Name.Name
 		names = append(names, name)
 		hasPort := explain.ParsePort(sg.to.Port) != 0 && sg.hasRequestedPort(s)
-		// Suggest names that contain the words of the intended one. The reverse counts only with a matching port.
+		// For "web", suggest "web-api". For "web-api", suggest "web" only if it has the requested port.
 		if name != intended && (typo.ContainsWords(name, intended) || (hasPort && typo.ContainsWords(intended, name))) {
 			similar = append(similar, name)
 			if hasPort && sg.result.Code == model.NameMissing {
@@ -140,8 +140,8 @@ func (sg suggester) suggestServices(namespace, intended string) {
 	}
 }
 
-// explainMissingSubdomain explains the name HOST.SUBDOMAIN of a pod in the client's namespace, which needs a Service
-// named after the subdomain. It returns false for other names.
+// explainMissingSubdomain explains why HOSTNAME.SUBDOMAIN does not resolve although a pod in the client's namespace has
+// that hostname and subdomain. It returns false if there is no such pod.
 func (sg suggester) explainMissingSubdomain() bool {
 	name := sg.result.Lookup.Name
 	_, subdomain, _ := strings.Cut(name, ".")
@@ -168,15 +168,15 @@ func (sg suggester) failNameOutsideCluster(name string) {
 	}
 
 	sg.result.FailLookup(model.NameOutside, "neither the cluster's DNS nor the upstream servers know %s", name)
-	if sg.to.URL != nil { // an Ingress without a controller may have the host
+	if sg.to.URL != nil { // the name may be the host of an Ingress that no controller serves
 		sg.result.Advice = append(sg.result.Advice, sg.RoutePlan("").Explain(name, "/", sg.to.UsesTLS()).Advice...)
 	}
 	sg.result.Advise("check the spelling; names in the cluster are SERVICE.NAMESPACE")
 }
 
-// intendedName returns the fully qualified name that the user most likely meant. One label is a Service in the origin's
-// namespace. Two labels are a Service and its namespace, unless the second label is a Service in the origin's
-// namespace: then the first is one of its endpoints.
+// intendedName returns the fully qualified name that the user most likely meant. "web" is a Service in the client's
+// namespace, and "web.shop" is a Service in namespace shop. But if the client's namespace has a Service db, "db-0.db"
+// is one of its pods.
 func (sg suggester) intendedName(steps []explain.LookupStep) string {
 	requested := strings.TrimSuffix(sg.to.Name, ".")
 	labels := strings.Split(requested, ".")
@@ -189,7 +189,7 @@ func (sg suggester) intendedName(steps []explain.LookupStep) string {
 		return requested
 	}
 	lastLabelAsService := model.ServiceName{Namespace: sg.from.Namespace, Name: labels[len(labels)-1]}
-	// For HOST.SERVICE, the first name tried is the one in the origin's namespace.
+	// For HOST.SERVICE, use names[0], which has the client's own namespace appended.
 	if len(labels) > 1 && sg.Snapshot.Service(lastLabelAsService) != nil {
 		return names[0]
 	}
@@ -248,7 +248,7 @@ func (sg suggester) explainCommonMistake() bool {
 		return false
 	}
 
-	// Report the mistake only if the corrected name exists. Otherwise that name may still refer to a pod.
+	// If the corrected name does not exist either, the user may have meant a pod.
 	corrected := short + svcSuffix
 	if sg.ServiceByFQDN(corrected) == nil && len(sg.queryClusterDNS(corrected).Addrs) == 0 {
 		return sg.IsNamespaceVisible(sg.NamespaceFromFQDN(corrected)) && sg.explainPodName(corrected)
@@ -293,8 +293,8 @@ func (sg suggester) explainPodName(name string) bool {
 }
 
 // explainPodHostname explains why pod p has no DNS record under the requested name, and suggests one that works.
-// serviceLabels holds the label between host and the namespace, if there is one. It returns false if it finds no
-// reason.
+// serviceLabels is [SERVICE] for a name HOST.SERVICE.NAMESPACE, and empty for HOST.NAMESPACE. It returns false if it
+// finds no reason.
 func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels []string) bool {
 	field := "the subdomain of the pod"
 	stateful := strings.HasPrefix(p.Owner, "StatefulSet ")
@@ -348,7 +348,6 @@ func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels [
 		return false
 	}
 
-	// Suggest a name that does work.
 	if hasDNSName {
 		sg.result.Advise("ask for %s.%s", p.Hostname, sg.ServiceFQDN(s.Name))
 	} else if len(serviceLabels) == 0 {
@@ -361,7 +360,8 @@ func (sg suggester) explainPodHostname(p model.Pod, host string, serviceLabels [
 	return true
 }
 
-// suggestServicesForPod names the Services through which a pod can be reached. If there is none, it says how to create one.
+// suggestServicesForPod names the Services through which a pod can be reached. If there is none, it says how to create
+// one.
 func (sg suggester) suggestServicesForPod(p model.Pod) {
 	adviceBefore := len(sg.result.Advice)
 	for s := range sg.Snapshot.ServicesInNamespace(p.Namespace) {
