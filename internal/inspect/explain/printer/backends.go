@@ -68,8 +68,8 @@ func commonEndpointSlice(backends []explain.Backend, excluded []explain.Excluded
 		name = c.Slice
 	}
 	for i, l := range excluded {
-		// The very first endpoint has nothing to be compared with.
-		if i+len(backends) > 0 && l.Slice != name {
+		isFirstEndpoint := i == 0 && len(backends) == 0
+		if !isFirstEndpoint && l.Slice != name {
 			return ""
 		}
 		name = l.Slice
@@ -152,7 +152,8 @@ func groupEndpoints[T any](items []T, key func(T) (node, rest string, probabilit
 	}
 
 	slices.SortStableFunc(groups, func(a, b endpointGroup) int {
-		return cmp.Or(cmp.Compare(b.endpointCount, a.endpointCount), cmp.Compare(a.node, b.node), cmp.Compare(a.detail, b.detail))
+		return cmp.Or(cmp.Compare(b.endpointCount, a.endpointCount), cmp.Compare(a.node, b.node),
+			cmp.Compare(a.detail, b.detail))
 	})
 	return groups
 }

@@ -62,8 +62,8 @@ func WriteGitHub(w io.Writer, r check.Report) error {
 	return err
 }
 
-// summaryAndUncheckedLines returns the lines of a report other than its findings: the summary, unused exceptions, and what was not
-// checked.
+// summaryAndUncheckedLines returns the lines of a report other than its findings: the summary, unused exceptions, and
+// what was not checked.
 func summaryAndUncheckedLines(r check.Report) []string {
 	lines := []string{"checked " + strings.Join(summaryLines(r), "; ")}
 	if len(r.UnusedExceptions) > 0 {
@@ -139,7 +139,7 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 	for _, f := range slices.Concat(r.AllErrors(), r.Findings, r.Notes) {
 		result := newSARIFResult(sarifLevel(f.Severity), formatCIMessage(f))
 		result.RuleID = string(f.Code)
-		if f.Code == "" { // the check itself has failed
+		if f.Code == "" { // not a finding, but an error while running the check
 			invocation.ExecutionSuccessful = false
 			invocation.Notifications = append(invocation.Notifications, result)
 			continue
@@ -147,7 +147,7 @@ func WriteSARIF(w io.Writer, r check.Report, version string) error {
 
 		if !slices.ContainsFunc(driver.Rules, func(r sarifRule) bool { return r.ID == result.RuleID }) {
 			meaning := sarifText{f.Code.Doc().Meaning}
-			driver.Rules = append(driver.Rules, sarifRule{ // GitHub requires all three texts
+			driver.Rules = append(driver.Rules, sarifRule{ // GitHub requires Short, Full and Help
 				ID:    result.RuleID,
 				Short: meaning,
 				Full:  meaning,

@@ -39,7 +39,7 @@ func (cp compactPrinter) printSteps() {
 	// Behind an Ingress or a Gateway, r.Backends are the proxies. The final backends are in r.HTTP.
 	if isProxied(r) {
 		if slices.ContainsFunc(backends, isDelivered) && !r.UsesDSR() {
-			excluded = nil // these are just the proxies on other nodes
+			excluded = nil // the excluded backends are only the proxies on other nodes
 		}
 		cp.printEndpoints("proxies", backends, excluded)
 		backends, excluded = nil, nil
@@ -63,8 +63,7 @@ func (cp compactPrinter) printSteps() {
 	cp.printProbeSummary()
 }
 
-// printLookupSummary prints the answer of a successful DNS lookup. For a failed one it lists the queries; the header already has
-// the reason.
+// printLookupSummary prints the answer of a successful DNS lookup, or the queries of a failed one.
 func (cp compactPrinter) printLookupSummary() {
 	switch l := cp.result.Lookup; {
 	case l == nil:
@@ -156,7 +155,7 @@ func isDelivered(c explain.Backend) bool { return c.Verdict == explain.Delivered
 
 // printEndpoints prints one line for each group of backends with the same outcome, followed by the excluded backends.
 func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend, excluded []explain.ExcludedBackend) {
-	// outcomes keeps the keys of groups in the order of their first appearance.
+	// Group the backends by outcome, and keep the outcomes in the order in which they first appear.
 	var outcomes []string
 	groups := map[string][]explain.Backend{}
 	for _, c := range backends {
@@ -182,7 +181,7 @@ func (cp compactPrinter) printEndpoints(label string, backends []explain.Backend
 		unused = append(unused, formatExcluded(l, withSlice))
 	}
 
-	// Count the excluded backends by reason if they are many, or if there are several and the connection still arrives.
+	// Print a count per reason instead of single backends if the list is long, or if the connection works anyway.
 	if len(excluded) > maxCompactLines || (len(excluded) > 1 && slices.ContainsFunc(backends, isDelivered)) {
 		groups := groupEndpoints(excluded, func(l explain.ExcludedBackend) (node, detail string, probability float64) {
 			return "", l.Reason, 0
@@ -205,8 +204,8 @@ func (cp compactPrinter) outcomeSuffix(c explain.Backend) string {
 	return ": " + string(c.Verdict) + ": " + c.OnwardPath
 }
 
-// describeBackendsLongToShort returns alternative one-line descriptions of backends that share an outcome, from the longest to the
-// shortest.
+// describeBackendsLongToShort returns several one-line descriptions of backends that share an outcome, so that the
+// caller can pick the longest one that fits the terminal.
 func describeBackendsLongToShort(backends []explain.Backend, outcome string) []string {
 	c := backends[0]
 	if len(backends) == 1 {
@@ -247,7 +246,7 @@ func describeBackendsLongToShort(backends []explain.Backend, outcome string) []s
 	texts := []string{count + ": " + strings.Join(namesWithNodes, ", "), count + ": " + strings.Join(names, ", ")}
 	slices.Sort(nodes)
 	nodes = slices.Compact(nodes)
-	// An empty node name would sort first, so this tests that all nodes are known.
+	// Mention the nodes only if all are known. An unknown node is "", which sorts first.
 	if nodes[0] != "" {
 		texts = append(texts, count+", on "+strings.Join(nodes, ", "), count+", on "+plural.Count(len(nodes), "node"))
 	}
@@ -293,7 +292,7 @@ func (cp compactPrinter) printProbeSummary() {
 	var lines, outcomes []string
 	for remaining := probe.Steps; len(remaining) > 0; {
 		s := remaining[0]
-		// Count the leading steps that have the same kind and outcome as s.
+		// Count how many consecutive steps, starting at s, have the same kind and outcome.
 		runLength := slices.IndexFunc(remaining, func(o explain.ProbeStep) bool {
 			return o.Step != s.Step || formatProbeOutcome(o) != formatProbeOutcome(s)
 		})
@@ -319,7 +318,6 @@ func (cp compactPrinter) printProbeSummary() {
 		remaining = remaining[runLength:]
 	}
 
-	// Print the detailed lines only if something went wrong or was unexpected.
 	differs := func(s explain.ProbeStep) bool { return s.Differs }
 	if mayFail(cp.result) || len(lines) == 0 || slices.ContainsFunc(probe.Steps, differs) {
 		cp.addLines("probe", append([]string{"from " + probe.From}, lines...))

@@ -14,11 +14,11 @@ import (
 // header holds the first lines of an explanation. For a failure, most readers need nothing else.
 type header struct {
 	verdict, cause, fix string
-	// for an unknown verdict: how to settle it, and the verdict based on the known objects
+	// If the verdict is unknown, these say how to find it out, and what the verdict is for the objects that were read.
 	howToFindOut, calculatedVerdict string
 	nextObstacle                    string   // what would block the connection after the fix
-	advice                          []string // printed in place of a missing fix
-	adviceAfterSteps                []string // printed after the steps
+	advice                          []string // printed in the header if there is no fix
+	adviceAfterSteps                []string
 }
 
 // mayFail reports whether the connection fails, or may do so.
@@ -28,7 +28,7 @@ func mayFail(r explain.Result) bool { return r.Verdict != explain.Delivered || r
 // complete.
 func newHeader(r explain.Result, l layout.Layout) header {
 	h := header{verdict: r.Headline(), cause: r.Cause, fix: r.Fix}
-	// For an unknown verdict, do not repeat as cause and fix what the other header lines already say.
+	// For an unknown verdict, drop the cause and the fix if they only repeat other header lines.
 	if unknown := r.Unknown; unknown.Text != "" {
 		h.howToFindOut = unknown.Fix
 		h.calculatedVerdict = r.CalculatedHeadline()
@@ -65,13 +65,13 @@ func (h *header) removeCauseFromVerdict(r explain.Result) {
 	before, endsWithCause := strings.CutSuffix(h.verdict, ": "+h.cause)
 	switch {
 	case r.Doubt != "" && strings.HasPrefix(h.cause, r.Doubt):
-		// Rebuild the headline with a generic doubt. r is a copy, so the caller's result does not change.
+		// Replace the specific doubt, which the cause line shows, with generic words. This changes only a copy of r.
 		r.Doubt = "connections may fail"
 		if r.Probe != nil {
 			r.Doubt = "something seems wrong"
 		}
 		if r.Reason == "" && slices.ContainsFunc(r.Backends, func(c explain.Backend) bool { return !isDelivered(c) }) {
-			h.verdict = "probably " + r.CalculatedHeadline() // this headline counts the failing backends
+			h.verdict = "probably " + r.CalculatedHeadline() // says how many backends fail
 		} else {
 			h.verdict = r.Headline()
 		}
@@ -81,7 +81,7 @@ func (h *header) removeCauseFromVerdict(r explain.Result) {
 		h.verdict = strings.Replace(h.verdict, ": "+r.Reason, "", 1)
 	}
 
-	// Only the bare verdict is left, so add where the connection fails.
+	// If only one word such as "refused" is left, add where the connection fails.
 	if h.verdict == string(r.Verdict) {
 		h.verdict += failureLocation(r)
 	}
@@ -123,8 +123,8 @@ func failureLocation(r explain.Result) string {
 	return model.PrefixIfNotEmpty(" at ", target)
 }
 
-// dropRepeatedAdvice returns the advice that adds something to the header. For compact output, it also strips leading
-// clauses that only reword the header.
+// dropRepeatedAdvice removes the advice that only repeats the header. For compact output, it also cuts such repetitions
+// off the start of each advice.
 func (h header) dropRepeatedAdvice(advice []string, l layout.Layout) (kept []string) {
 	for _, text := range advice {
 		short := text
@@ -160,11 +160,11 @@ func (h header) mentions(text string) bool {
 	return !slices.ContainsFunc(normalizedWords(text), func(word string) bool { return !slices.Contains(known, word) })
 }
 
-// normalizedWords splits a text into words without their punctuation and their plural s.
-// A text between backticks is one word.
+// normalizedWords splits a text into words, and strips punctuation and a trailing "s" from each. A text between
+// backticks is one word.
 func normalizedWords(text string) (words []string) {
 	for i, part := range strings.Split(text, "`") {
-		// Odd parts are between backticks.
+		// Every second part lies between backticks.
 		if i%2 == 1 {
 			words = append(words, part)
 			continue

@@ -30,7 +30,7 @@ func WriteResult(w io.Writer, r explain.Result, l layout.Layout) error {
 
 	p.addLines("note", notes)
 	p.addLines("try", advice)
-	if !l.IsTerminal() { // so that the long label below does not widen the lines above
+	if !l.IsTerminal() { // flush now, or the long label "not checked" would indent all earlier lines further
 		if err := p.Flush(w); err != nil {
 			return err
 		}

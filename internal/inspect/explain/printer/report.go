@@ -29,9 +29,10 @@ func WriteReport(w io.Writer, r check.Report, l layout.Layout) error {
 	if !l.Verbose {
 		failures = plural.CollapseSimilar(failures)
 		remarks = plural.CollapseSimilar(remarks)
-		// Hiding a single line would save nothing.
+		// Truncate only if that hides at least two lines, since "and N more" takes a line too.
 		if len(remarks) > maxUncheckedLines+1 {
-			remarks = append(remarks[:maxUncheckedLines], fmt.Sprint("and ", len(remarks)-maxUncheckedLines, " more; -v lists them"))
+			remarks = append(remarks[:maxUncheckedLines],
+				fmt.Sprint("and ", len(remarks)-maxUncheckedLines, " more; -v lists them"))
 		}
 	}
 

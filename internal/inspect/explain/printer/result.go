@@ -34,7 +34,7 @@ func (p printer) printAllSteps(r explain.Result) {
 	}
 
 	p.printGateway(r.Gateway)
-	// Print the route and the final backends. A proxied connection without an HTTP request has only the rule.
+	// Print the route and the final backends. A proxied connection that is not an HTTP request shows only its rule.
 	switch g := r.Gateway; {
 	case r.HTTP != nil:
 		p.printRequest(r.HTTP, g)
@@ -83,7 +83,7 @@ func (p printer) printTrafficPolicy(r explain.Result) {
 	p.addf("policy", "%s (connection %s %s)", r.Policy, verb, r.Node)
 }
 
-// printDSR prints the second hop of direct server return, or why there is none.
+// printDSR prints the nodes that share the connections with direct server return, or why DSR is not used.
 func (p printer) printDSR(r explain.Result) {
 	if r.UsesDSR() {
 		p.addf("direct", "%s spreads the connections over %s; each node replies directly", r.Node,
@@ -209,8 +209,8 @@ func (p printer) printGatewayRule(g *explain.GatewayPath) {
 	}
 }
 
-// formatPolicyDecisions returns one line for each NetworkPolicy decision. Decisions about DNS appear only if a policy
-// may block it, and only for UDP. If there are many decisions, the allowing ones are omitted.
+// formatPolicyDecisions returns one line for each NetworkPolicy decision. It omits the decisions about DNS, except
+// those that may block DNS over UDP. If there are many decisions, it also omits all that allow the traffic.
 func formatPolicyDecisions(r *explain.PolicyReport) (lines []string) {
 	if r == nil {
 		return nil
