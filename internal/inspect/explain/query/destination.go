@@ -16,8 +16,7 @@ import (
 	"minato/internal/route/table"
 )
 
-// portWithProtocol matches a destination that ends in PORT/PROTOCOL, as minato and kubectl print ports:
-// svc/dlna:1900/udp.
+// portWithProtocol matches a destination that ends in PORT/PROTOCOL, as in "svc/dlna:1900/udp".
 var portWithProtocol = regexp.MustCompile(`^(.*:[\w-]+)/((?i:tcp|udp|sctp))$`)
 
 // cutProtocol splits the protocol off DEST:PORT/PROTOCOL. It leaves URLs alone, where the suffix would be a path.
@@ -107,12 +106,12 @@ func parseURL(d *explain.Destination, s string) (string, error) {
 	if err != nil || u.Host == "" {
 		return "", explain.InvalidQueryf("cannot read the URL %q", s)
 	}
-	if u.Path == "" { // as HTTP clients do
+	if u.Path == "" { // HTTP clients send "/" for an empty path
 		u.Path = "/"
 	}
 
-	u.RawPath = table.EscapedPath(u) // as the proxy reads it
-	// Escape spaces as a client would. In a message, a raw space would end the URL in the middle of a token.
+	u.RawPath = table.EscapedPath(u) // escape the path as the Ingress proxy does
+	// Escape spaces as a client would. Otherwise redaction of a message would take a space for the end of the URL.
 	u.RawQuery = strings.ReplaceAll(u.RawQuery, " ", "%20")
 	d.ProtocolGuessed = false
 	u.Scheme = strings.ToLower(u.Scheme)

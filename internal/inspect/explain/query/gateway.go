@@ -61,8 +61,8 @@ func (ps parser) parseGatewayDestination(q explain.Query, kind, rest string) (de
 	return explain.Destination{Namespace: q.Namespace, Protocol: model.TCP, Route: r}, nil
 }
 
-// gatewayDestination returns the destination at the Gateway in target, which is NAME, NAME:PORT or NAME=URL. r is the
-// route that the query names, or nil.
+// gatewayDestination parses target, which names a Gateway as NAME, NAME:PORT or NAME=URL. r is the route that the user
+// asked about, or nil.
 func (ps parser) gatewayDestination(
 	q explain.Query, target string, r *model.Route,
 ) (dest explain.Destination, err error) {
@@ -84,7 +84,7 @@ func (ps parser) gatewayDestination(
 		return dest, explain.InvalidQueryf("cannot read the destination %q: write gateway/NAME:PORT or gateway/NAME=URL",
 			q.To)
 	case !hasURL:
-		// Build a URL for the first listener that matches. Without one, use the port with a placeholder host.
+		// Build a URL for the first listener that matches the port and protocol. If none does, use a placeholder host.
 		i := slices.IndexFunc(g.AllListeners(), func(l *model.Listener) bool {
 			portMatches := port == "" || port == l.Ref.Name || explain.ParsePort(port) == l.Port
 			return portMatches && (q.Protocol == "" || strings.EqualFold(q.Protocol, l.Protocol.Transport().String()))
@@ -117,8 +117,8 @@ func ExampleDestination(s *model.Snapshot, r *model.Route, rule int) string {
 	return example
 }
 
-// exampleDestinationForRule returns a destination of the form gateway/NAME=URL that matches a rule. If the route is attached to no
-// listener, it returns a reference to the route.
+// exampleDestinationForRule returns a destination of the form gateway/NAME=URL that matches a rule. If the route is
+// attached to no listener, it returns a reference to the route.
 func exampleDestinationForRule(s *model.Snapshot, r *model.Route, rule int) string {
 	for _, p := range r.Parents {
 		g := s.GatewayAPI.Gateway(p.Gateway)
@@ -180,8 +180,8 @@ func exampleURL(l *model.Listener, hostnames []string, path string) string {
 	return fmt.Sprintf("%s://%s:%d", l.Protocol.Transport(), host, l.Port)
 }
 
-// exampleDestinationForRoute returns a destination for a route. It prefers a listener whose connections are forwarded to the route,
-// and otherwise uses exampleDestinationForRule for the first rule.
+// exampleDestinationForRoute returns a destination that leads to route r. It prefers a listener that forwards all its
+// connections to r, and otherwise builds a URL for r's first rule.
 func (ps parser) exampleDestinationForRoute(r *model.Route) string {
 	for _, p := range r.Parents {
 		g := ps.Snapshot.GatewayAPI.Gateway(p.Gateway)

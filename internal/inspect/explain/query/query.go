@@ -33,8 +33,8 @@ func Parse(c *cause.Cluster, q explain.Query) (from explain.Origin, to explain.D
 	return from, to, err
 }
 
-// notFoundError returns the error for an object that was not found. It reports missing permissions if the object could
-// not be read, and otherwise uses format.
+// notFoundError returns the error for an object that was not found. If the account may not read the object, the error
+// says so. Otherwise the message is built from format and v.
 func (ps parser) notFoundError(kind string, n model.ObjectName, format string, v ...any) error {
 	ref := model.ObjectRef{Kind: kind, ObjectName: n}
 	if ps.UnreadReason != nil && ps.UnreadReason(ref) != "" {
@@ -44,8 +44,8 @@ func (ps parser) notFoundError(kind string, n model.ObjectName, format string, v
 	return explain.InvalidQueryf(format, v...)
 }
 
-// notFoundSuffix returns the end of a not-found error: a kubectl command that lists such objects, or " in the files" if
-// kubectl does not apply.
+// notFoundSuffix returns the end of a not-found message. For a live cluster that is the formatted kubectl hint, and
+// otherwise " in the files".
 func (ps parser) notFoundSuffix(format string, v ...any) string {
 	return cmp.Or(ps.KubectlAdvice(": "+format, v...), " in the files")
 }
@@ -61,8 +61,8 @@ var kindAliases = map[string][2]string{
 	model.KindTCPRoute: {"tcproutes", "tcproute"}, model.KindUDPRoute: {"udproutes", "udproute"},
 }
 
-// splitKind splits KIND/REST and returns the canonical kind. KIND may be an alias, in any case, with an API group. Both
-// results are empty if text has another form.
+// splitKind splits a text such as "svc/web" or "deployments.apps/web" into the canonical kind and the rest. It returns
+// two empty strings if text does not start with a known kind.
 func splitKind(text string) (kind, rest string) {
 	written, rest, _ := strings.Cut(text, "/")
 	written, group, _ := strings.Cut(strings.ToLower(written), ".")
@@ -110,7 +110,7 @@ func (ps parser) findPod(kind string, n model.ObjectName) (p model.Pod, err erro
 
 	// The user may have forgotten -n, so look for the name in the other namespaces.
 	if !found && ps.FromManifests && ps.Pods != nil {
-		for _, other := range ps.Pods.PodsOnNode(ps.DefaultNode().Name) { // the pods of manifests are all on one node
+		for _, other := range ps.Pods.PodsOnNode(ps.DefaultNode().Name) { // in manifests, this node has all pods
 			if (kind == "Pod" && other.Name == n.Name) || isOwnedBy(other, kind, n.Name) {
 				return p, explain.InvalidQueryf("%s %s is in namespace %s, not in %s; add -n %[3]s", kind, n.Name, other.Namespace,
 					n.Namespace)
@@ -141,7 +141,7 @@ func isOwnedBy(p model.Pod, kind, name string) bool {
 	case "CronJob": // its Jobs are named NAME-NUMBER
 		suffix, ok := strings.CutPrefix(p.Owner, "Job "+name+"-")
 		return ok && strings.Trim(suffix, "0123456789") == ""
-	case "ReplicaSet": // Owner names the Deployment, but the pod's name starts with the ReplicaSet's
+	case "ReplicaSet": // p.Owner is the Deployment, so match the ReplicaSet by the prefix of the pod's name
 		return strings.HasPrefix(p.Owner, "Deployment ") && strings.HasPrefix(p.Name, name+"-")
 	}
 	return false
@@ -188,7 +188,7 @@ func (ps parser) ingressURL(n model.IngressName) (string, error) {
 
 // ExamplePath returns a request path that the given path of Ingress i is meant to match.
 func ExamplePath(i *model.Ingress, path string) string {
-	if i.UseRegex || i.Policy().Rewrite != nil { // a rewrite-target turns paths into expressions too
+	if i.UseRegex || i.Policy().Rewrite != nil { // with a rewrite-target, paths are regular expressions too
 		return literalPrefix(path)
 	}
 	return path
@@ -214,9 +214,9 @@ func CandidateNamespaces(q explain.Query) (namespaces []string) {
 		}
 	}
 
-	// A DNS name has its namespace before .svc, or perhaps as its last label. Parsing it needs no objects.
+	// Take the namespace from a DNS name: it is the label before .svc, or else possibly the last label.
 	ps := parser{cause.New(explain.World{Snapshot: model.EmptySnapshot()})}
-	d, _ := ps.parseDestination(q) // Explain reports the error
+	d, _ := ps.parseDestination(q) // an invalid destination is reported later, by Explain
 	if labels := strings.Split(strings.TrimSuffix(d.Name, "."), "."); len(labels) > 1 {
 		if svcIndex := slices.Index(labels, "svc"); svcIndex > 0 {
 			return append(namespaces, labels[svcIndex-1])
