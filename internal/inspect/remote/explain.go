@@ -83,7 +83,7 @@ func (c *Cluster) Check(namespace string) check.Report {
 
 // reportUnreadResources adds to a report everything that could not be read while checking a namespace.
 func (c *Cluster) reportUnreadResources(r *check.Report, namespace string) {
-	// Of the resources that are forbidden cluster-wide, mention only those that matter for this check.
+	// The account may be unable to list some resources cluster-wide. Mention only those that matter for this check.
 	isRelevant := func(resource string) bool {
 		if namespace == "" {
 			return inventory.IsGatewayResource(resource) ||
@@ -106,7 +106,7 @@ func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []str
 	clusterWide := slices.DeleteFunc(slices.Clone(c.inventory.ForbiddenResources), func(resource string) bool {
 		return !isRelevant(resource)
 	})
-	// Name the Corefile, which is the reason for reading ConfigMaps.
+	// ConfigMaps are read only to get the Corefile, so name that instead.
 	if i := slices.Index(clusterWide, "configmaps"); i >= 0 {
 		clusterWide = slices.Delete(clusterWide, i, i+1)
 		parts = append(parts, "the Corefile (ConfigMap kube-system/coredns)")
@@ -124,7 +124,7 @@ func (c *Cluster) describeForbidden(isRelevant func(resource string) bool) []str
 // affectsResult reports whether objects of the given API resource could change result r.
 func affectsResult(resource string, r explain.Result) bool {
 	if inventory.IsGatewayResource(resource) {
-		// Unread routes matter if a Gateway is involved, or if nothing else was found at the destination.
+		// Unread routes matter if a Gateway is involved, or if neither a Service nor an Ingress matches the destination.
 		return strings.HasSuffix(resource, "routes") && (r.Gateway != nil || (r.HTTP == nil && r.Service == ""))
 	}
 	if inventory.IsMetalLBResource(resource) {
@@ -173,6 +173,6 @@ type environmentLANClient struct{ explain.NopSource }
 
 // UsesHTTPProxy reports whether this machine's environment sends a request to a proxy.
 func (environmentLANClient) UsesHTTPProxy(to *url.URL) bool {
-	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(to) // nil also for a value that is no URL
+	proxy, _ := httpproxy.FromEnvironment().ProxyFunc()(to) // an invalid proxy URL counts as no proxy
 	return proxy != nil
 }

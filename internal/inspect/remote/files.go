@@ -51,7 +51,7 @@ func newManifestCluster(ctx context.Context, set *manifest.Set, namespace string
 
 // explain runs a query, and adds the file positions of the objects involved.
 func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
-	// The query may use the same variables as the files, so give them the same placeholders.
+	// Variables in the manifests were replaced with placeholders. Do the same in the query, so that the names match.
 	q.To = m.set.Placeholders.Substitute(q.To)
 	q.From = m.set.Placeholders.Substitute(q.From)
 	r, err := m.cluster.Explain(q)
@@ -94,8 +94,9 @@ func (m *manifestCluster) explain(q explain.Query) (explain.Result, error) {
 	return r, nil
 }
 
-// markUncertainIfFilesIncomplete marks a result as uncertain if objects outside the files could remove its cause. Unless the
-// cause is a policy, it also replaces the cause and the fix: they would blame a selector or a name that may be correct.
+// markUncertainIfFilesIncomplete marks a failure as uncertain if the missing object may exist outside the files, for
+// example in an unrendered chart. Except for failures caused by policies, it also replaces the cause and the fix, which
+// would blame a selector or a name that may be correct.
 func (m *manifestCluster) markUncertainIfFilesIncomplete(r *explain.Result) {
 	defer r.Finalize()
 
@@ -118,12 +119,12 @@ func (m *manifestCluster) markUncertainIfFilesIncomplete(r *explain.Result) {
 	}
 }
 
-// describeMissingObjects names the objects whose absence leads to a finding with this code and cause, and gives a reason why
-// they may exist outside the files. The reason is zero if the finding is a real mistake.
+// describeMissingObjects returns what a finding says is missing, such as "the backends of Service web", and why that
+// may exist outside the files. reason is zero if the finding is a real mistake.
 func (m *manifestCluster) describeMissingObjects(
 	code model.Code, cause model.ObjectRef,
 ) (subject string, reason model.Finding) {
-	// ChangedBy is a bit set of the kinds of objects whose presence could remove the finding.
+	// kinds is a bit set of the kinds of objects that, if they existed, could make the finding wrong.
 	kinds := code.Doc().ChangedBy
 	key := missingObjectKey{kinds, cause}
 	reason, cached := m.mayExistReasons[key]

@@ -13,9 +13,9 @@ import (
 	"minato/internal/model"
 )
 
-// check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is not reported as a
-// finding if something outside the files probably creates it. The report's Errors do not yet include its Invalid
-// entries.
+// check lists the broken Services, Ingresses, Gateways and routes in the files. A missing object is not reported if
+// something outside the files probably creates it. Invalid manifests are listed only in Invalid; Report.Merge later
+// adds them to Errors.
 func (m *manifestCluster) check() check.Report {
 	r := check.Run(m.cluster.World, "")
 	m.cluster.reportUnreadResources(&r, "")
@@ -25,7 +25,7 @@ func (m *manifestCluster) check() check.Report {
 
 	for g := range m.cluster.World.Snapshot.GatewayAPI.Gateways.Values() {
 		if !m.cluster.World.Assumptions[g.Ref].Synthesized && !m.set.Has(g.Ref.Kind, g.Ref.Namespace, g.Ref.Name) {
-			r.Gateways-- // it is counted in the root that defines it
+			r.Gateways-- // the Gateway is defined in other files, and is counted with those
 		}
 	}
 
@@ -39,8 +39,8 @@ func (m *manifestCluster) check() check.Report {
 	return r
 }
 
-// noteUncheckableServices removes the Services that are not in the files from the count of r, and records what the files
-// leave open about the others. It returns the target ports that cannot be checked, keyed by "NAMESPACE/NAME FIELD".
+// noteUncheckableServices lists in r what the files do not reveal about each Service, and subtracts the Services that
+// are not in the files from r.Services. It returns the uncheckable target ports, keyed by "NAMESPACE/NAME FIELD".
 func (m *manifestCluster) noteUncheckableServices(r *check.Report) map[string]bool {
 	unknownPorts := map[string]bool{}
 	for s := range m.cluster.World.Snapshot.Services() {
@@ -75,7 +75,7 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 		subject, reason := m.uncertaintyReason(entry)
 		isPolicyFinding := entry.Code == model.PolicyBlocks || entry.Code == model.PolicyPeerMissing
 		switch {
-		case !m.set.Has(entry.Kind, entry.Namespace, entry.Name): // the object is synthesized
+		case !m.set.Has(entry.Kind, entry.Namespace, entry.Name): // drop findings about objects that are not in these files
 		case entry.Code == model.PortUndeclared && unknownPorts[entry.Namespace+"/"+entry.Name+" "+entry.Field]:
 			partlyChecked[entry.Object()] = true
 		case reason != "" && entry.Code == model.BackendMissing && m.suggestReference(entry) != "":
@@ -89,7 +89,7 @@ func (m *manifestCluster) reviseFindings(r *check.Report, unknownPorts map[strin
 				r.NotChecked = append(r.NotChecked, text)
 			}
 		case entry.Kind == "Service" && isPolicyFinding && m.set.IsChartDefault(entry.Object().ObjectName, entry.Field):
-			// Charts deliberately block the ports of disabled features.
+			// A chart's NetworkPolicy often blocks the ports of disabled features on purpose, so this is only a note.
 			entry.Severity = check.Note
 			r.Notes = append(r.Notes, entry)
 		default:
@@ -206,8 +206,8 @@ func (m *manifestCluster) allBackendsScaledToZero(s *model.Service) (hasBackends
 	return hasBackends
 }
 
-// uncertaintyReason explains why a finding may be wrong because of something outside the files. what names the subject.
-// why is empty if the finding is a real mistake.
+// uncertaintyReason explains why a finding may be wrong because of something outside the files. It returns the thing
+// that could not be checked, and the reason. The reason is empty if the finding is a real mistake.
 func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string) {
 	if why := m.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause); why != "" {
 		return fmt.Sprintf("%s of %s", entry.Field, entry.Object()), why
@@ -217,7 +217,7 @@ func (m *manifestCluster) uncertaintyReason(entry check.Entry) (what, why string
 			m.externalNameProxyReason(model.ServiceName{Namespace: entry.Namespace, Name: entry.Name})
 	}
 
-	// An object may be missing only from the files. Word the subject according to the kind of that object.
+	// The missing object may exist outside the files. How to describe it depends on its kind.
 	what, missingReason := m.describeMissingObjects(entry.Code, entry.Cause)
 	switch kinds := entry.Code.Doc().ChangedBy; {
 	case kinds&(model.UnreadPolicies|model.UnreadClients) != 0:

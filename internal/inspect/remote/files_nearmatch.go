@@ -8,7 +8,7 @@ import (
 	"minato/internal/model"
 )
 
-// suggestReference returns the existing object that a finding's dangling reference probably means, or "".
+// suggestReference returns an existing object whose name resembles the missing one in a finding, or "".
 func (m *manifestCluster) suggestReference(entry check.Entry) string {
 	if m.set.Placeholders.UncertaintyReason(entry.Object(), entry.Field, entry.Code, entry.Cause) != "" {
 		return ""
@@ -16,8 +16,8 @@ func (m *manifestCluster) suggestReference(entry check.Entry) string {
 	return m.set.Unrendered.SuggestName(entry.Cause)
 }
 
-// checkMissingGateways adds the routes whose Gateway is not in the files to partlyChecked. It returns a finding for
-// each such parentRef that looks like a misspelling.
+// checkMissingGateways looks for routes whose Gateway is not in the files, and adds them to partlyChecked. It returns a
+// finding only if the Gateway's name looks like a typo.
 func (m *manifestCluster) checkMissingGateways(partlyChecked map[model.ObjectRef]bool) (findings []check.Entry) {
 	for route := range m.cluster.World.Snapshot.GatewayAPI.Routes.Values() {
 		for i, p := range route.Parents {

@@ -14,7 +14,7 @@ import (
 // buildClusterWithPools returns the cluster for a set of manifests. If they define address pools, LoadBalancer Services
 // get their addresses from those pools.
 func buildClusterWithPools(ctx context.Context, set *manifest.Set) (*Cluster, error) {
-	// Adding proxy Services and allocating addresses both change the manifests, so rebuild the cluster after each.
+	// Each step below changes set.Objects, so the cluster is rebuilt after each one.
 	c, err := FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
 	if err == nil && set.AddInternalProxyServices(c.World.Snapshot) {
 		c, err = FromManifests(ctx, set.Objects, set.Unrendered.MayExistReason)
@@ -45,7 +45,7 @@ func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 		}
 	})
 
-	// A Service keeps the address that it requests even if no pool grants it, so no other Service may get that address.
+	// Reserve the addresses that Services request explicitly. Such a Service keeps its address even if no pool grants it.
 	requested := map[netip.Addr]bool{}
 	for svc := range s.Services() {
 		for _, a := range svc.LoadBalancer.Addrs {
@@ -61,22 +61,22 @@ func allocateFromPools(set *manifest.Set, s *model.Snapshot) {
 			}
 		}
 
-		// An invalid pool gets one warning, not one for each Service.
+		// If the configuration itself is invalid, that gets one warning below, instead of one for each Service here.
 		if d.Problem.Text != "" && s.LoadBalancing.Problem == "" {
 			set.Warn("Service", d.Service, "with only the pools in the files: "+d.Problem.String())
 		}
 	}
 
 	for _, n := range s.LoadBalancing.Notes {
-		if n.Reason == model.InvalidConfig || n.Reason == model.NotAdvertised { // the others may be about the nodes
+		if n.Reason == model.InvalidConfig || n.Reason == model.NotAdvertised { // other notes may depend on real nodes
 			set.Warn(n.Object.Kind, n.Object.Name, n.Text)
 		}
 	}
 }
 
-// withoutUnannouncedPools returns the snapshot without the pools that are not fully announced. The only node is a
-// placeholder, and a real node may well announce their addresses: it has other labels, and the cluster may have peers
-// and advertisements that are not in the files.
+// withoutUnannouncedPools removes the pools that have an address which no node announces, to avoid false alarms.
+// Manifests are checked against one made-up node. The real cluster has other node labels, and may have more BGP peers
+// and advertisements.
 func withoutUnannouncedPools(s *model.Snapshot) *model.Snapshot {
 	unannounced := map[string]bool{}
 	for _, a := range announce.New(s).Announcements() {

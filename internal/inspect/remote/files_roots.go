@@ -12,8 +12,9 @@ import (
 	"minato/internal/model"
 )
 
-// CheckFiles lists what is broken in a set of manifests. It checks each root separately, and reports a mistake in a
-// shared base only once. Calls often lead into another root, so they are checked on the merged compatible roots.
+// CheckFiles lists what is broken in a set of manifests. It checks each root (a top-level kustomization, or Flux or
+// Argo CD object) separately, and reports a mistake in a shared base only once. Workloads often call Services of
+// another root, so their calls are checked with all compatible roots merged.
 func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	perRoot, merged, err := manifest.ReadPerRootAndMerged(in)
 	if err != nil {
@@ -21,7 +22,7 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	}
 
 	report := check.Report{Findings: []check.Entry{}}
-	// A set may be in both lists. Build its cluster only once, and run both kinds of checks on it.
+	// A set may be in both perRoot and merged. Visit it only once, so that its cluster is built only once.
 	mergedOnly := slices.DeleteFunc(slices.Clone(merged), func(s *manifest.Set) bool {
 		return slices.Contains(perRoot, s)
 	})
@@ -53,8 +54,8 @@ func CheckFiles(ctx context.Context, in manifest.Input) (check.Report, error) {
 	return report, nil
 }
 
-// ExplainFiles runs a query against the objects that could be read from manifests. unread lists the errors for the
-// rest. If the files describe alternative clusters, it queries each, and fails if their verdicts differ.
+// ExplainFiles runs a query against the objects in manifests. unread lists the errors for objects that could not be
+// read. If the files describe several alternative clusters, it queries each one, and fails if their verdicts differ.
 func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r explain.Result, unread []string,
 	err error) {
 	sets, err := manifest.ReadMerged(in)
@@ -70,7 +71,7 @@ func ExplainFiles(ctx context.Context, in manifest.Input, q explain.Query) (r ex
 			return r, nil, setErr
 		}
 		result, setErr := cluster.explain(q)
-		// The first set's answer is the fallback, in case no set has a relevant one.
+		// Fall back to the first set's answer if no set contains the client or the destination.
 		if i == 0 {
 			r = result
 			err = setErr

@@ -9,8 +9,8 @@ import (
 	"minato/internal/source/kube"
 )
 
-// IgnoreAnnotated moves findings to r.Ignored if their objects in the cluster list their code in
-// model.IgnoreAnnotation. namespace is the one that was checked.
+// IgnoreAnnotated moves a finding to r.Ignored if the object's ignore annotation (model.IgnoreAnnotation) in the
+// cluster lists the finding's code. namespace is the namespace that was checked.
 func (c *Cluster) IgnoreAnnotated(ctx context.Context, r *check.Report, namespace string) {
 	annotation := kube.NewAnnotationLookup(ctx, c.inventory.Pods.Client, namespace, model.IgnoreAnnotation)
 	r.IgnoreAnnotated(func(o model.ObjectRef) string {

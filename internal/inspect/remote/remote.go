@@ -44,8 +44,8 @@ type Cluster struct {
 	thirdPartyObjects thirdparty.Input
 }
 
-// Open reads a cluster. If the account may not read all namespaces, it reads only the target's namespace and those in
-// others.
+// Open reads a cluster's objects. If the account may not read all namespaces, it reads only t.Namespace and the
+// namespaces listed in others.
 func Open(ctx context.Context, t Target, others ...string) (*Cluster, error) {
 	client, err := kube.NewUserClient(t.Kubeconfig, t.Context)
 	if err != nil {
@@ -99,7 +99,7 @@ func Read(ctx context.Context, client kube.API, namespace string, others ...stri
 		w.LocalDNS = true
 		w.ProxyService = model.IngressService
 		w.SetPolicyEngine(inv.PolicyEngine)
-	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default of k3s, GKE and AKS
+	} else if w.ProxySettings == nil && !w.Snapshot.AgentsKnown() { // the default on k3s, GKE and AKS
 		w.IPTables = true
 	}
 
@@ -115,16 +115,16 @@ func (c *Cluster) setThirdParty(in thirdparty.Input) {
 	})
 }
 
-// isMinatoUpCluster reports whether the cluster is run by `minato up`. Its nodes answer DNS queries and proxy Ingresses
-// themselves, so the Services for those have no selector.
+// isMinatoUpCluster reports whether the cluster is run by `minato up`. There, the nodes serve DNS and Ingress
+// themselves, so the DNS and Ingress Services have no selector.
 func isMinatoUpCluster(s *model.Snapshot) bool {
 	dns := s.Service(model.DNSService)
 	proxySvc := s.Service(model.IngressService)
 	return dns != nil && dns.Selector == "" && len(dns.Slices) == 0 && (proxySvc == nil || proxySvc.Selector == "")
 }
 
-// FromManifests returns a cluster that consists of the given objects. unseen explains why other objects may exist; it
-// may be nil.
+// FromManifests returns a cluster that consists of the given objects. unseen, if not nil, says why an object that is
+// missing from them may still exist in the real cluster.
 func FromManifests(
 	ctx context.Context, objects []inventory.Object, unseen inventory.UnseenReasonFunc,
 ) (*Cluster, error) {
@@ -166,12 +166,12 @@ func newCluster(ctx context.Context, inv *inventory.Inventory) (*Cluster, error)
 		NodesUnreadable:      slices.Contains(inv.ForbiddenResources, "nodes"),
 		UnreadReason:         inv.UnseenReason,
 	}
-	if proxy, err := kubeproxy.ParseConfig(inv.KubeProxyConfig); err == nil { // many clusters have no such file
+	if proxy, err := kubeproxy.ParseConfig(inv.KubeProxyConfig); err == nil { // many clusters have no such config
 		w.ProxySettings = &proxy.Proxy
 		w.IPTables = proxy.Mode == "iptables"
 	}
 
-	// Model the cluster's DNS from its Corefile. Without one, add only the machine's addresses and plain forwarding.
+	// Model the cluster's DNS from its Corefile. Without a Corefile, resolve the host machine's name and forward the rest.
 	if s.DNS != nil {
 		w.Corefile = applyCorefile(s.DNS, table, inv)
 		w.Zone.Options.ExtraDomains = table.View().ExtraDomains()
@@ -198,8 +198,8 @@ func (n lazyResolver) Resolve(name string) dns.Resolution { return n().Resolve(n
 
 var defaultForwardRule = forward.Rule{Zone: ".", ResolvConf: "/etc/resolv.conf"}
 
-// applyCorefile applies the cluster options of a Corefile to table. It returns a resolver for the other directives, and
-// lists the unsupported ones.
+// applyCorefile parses a Corefile and applies its options for cluster names to table. The result resolves names through
+// the other directives, and lists the directives that minato cannot evaluate.
 func applyCorefile(c *model.DNSConfig, table *dns.Table, inv *inventory.Inventory) explain.Corefile {
 	config, err := corefile.Parse(c.Corefile, c.Custom, corefile.Environment{
 		Domain:    inv.Domain,
