@@ -12,8 +12,8 @@ import (
 	"minato/internal/model"
 )
 
-// MergePlannedAddresses takes the rows for this node's addresses, and adds a row for every other address of the plan.
-// In all rows, it also fills in the nodes that advertise the address by BGP.
+// MergePlannedAddresses completes rows, the addresses that this node announces, with all other addresses in the plan.
+// It also fills in which nodes advertise each address by BGP.
 func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	listed := map[netip.Addr]bool{}
 	for i, row := range rows {
@@ -27,7 +27,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		}
 
 		row := Address{Address: a.Addr, Services: model.Strings(a.Services), Node: a.Node, BGP: bgpRouting(a)}
-		// minato is responsible for the address only if no other load balancer is active, which might announce it.
+		// If another load balancer is active, it may announce the address, so do not hold minato responsible.
 		if s := plan.Snapshot(); s.LoadBalancing != nil && s.LoadBalancing.OtherLoadBalancer == "" {
 			row.Needed = a.Reason == 0
 			row.Unadvertised = a.Reason == announce.NoAdvertisement && needsAnnouncer(s, a)
@@ -37,7 +37,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 		// The plan does not announce the address at all.
 		case a.Reason != 0:
 			row.Reason = a.Reason.String()
-		case !a.UsesLayer2(): // for older clients, which do not read row.BGP
+		case !a.UsesLayer2(): // BGP only: copy the state for older CLIs, which do not read row.BGP
 			row.Announced = row.BGP.Reason == ""
 			row.Reason = row.BGP.Reason
 		case a.Node == "":
@@ -48,7 +48,7 @@ func MergePlannedAddresses(rows []Address, plan *announce.Plan) []Address {
 	return rows
 }
 
-// needsAnnouncer reports whether an address has a ready endpoint and does not already belong to a node.
+// needsAnnouncer reports whether an address must be announced: it has a ready endpoint, and is not a node's own IP.
 func needsAnnouncer(s *model.Snapshot, a *announce.Announcement) bool {
 	for n := range s.Nodes() {
 		if slices.Contains(n.Addrs, a.Addr) || slices.Contains(n.ExternalAddrs, a.Addr) {
@@ -113,7 +113,8 @@ func (a Address) IsUnreachable() bool {
 	return a.Needed && !a.Announced && (a.BGP == nil || !a.BGP.Advertised)
 }
 
-// IsCertainlyUnannounced reports whether one pod's report is enough to show that the address is not announced.
+// IsCertainlyUnannounced reports whether this report alone proves that the address is not announced, whatever the other
+// pods report.
 func (a Address) IsCertainlyUnannounced() bool {
 	noAdvertiser := a.BGP == nil || len(a.BGP.Entries) == 0
 	return a.Unadvertised || (a.Needed && !a.Announced && a.Reason != "" && noAdvertiser)
@@ -130,7 +131,7 @@ type Pool struct {
 	IPv6         bool   `json:"ipv6,omitempty"`
 	Size         int64  `json:"size"`
 	Used         int64  `json:"used"`
-	Waiting      int    `json:"waiting,omitempty"` // Services without an address that are eligible for this pool
+	Waiting      int    `json:"waiting,omitempty"` // the number of Services that wait for an address from this pool
 	FirstWaiting string `json:"first,omitempty"`   // the name of the first waiting Service
 }
 

@@ -13,11 +13,11 @@ import (
 
 // Overview describes a cluster's Service layer as seen through the API, whichever software implements it.
 type Overview struct {
-	Installed  bool               // minato has workloads, even if they have no pods
+	Installed  bool               // minato's workloads exist, with or without pods
 	Components []ClusterComponent // proxy, DNS, load balancer and Ingress
 	Faults     []Fault            // minato's workloads whose pods could not be created
-	Hints      []Fault            // values that the installation still needs
-	Warnings   []Fault            // about components that may be needed
+	Hints      []Fault            // Helm chart values that the user still has to set
+	Warnings   []Fault            // problems of components that the cluster may or may not need
 	// AdvertisedByCNI is true if the CNI plugin advertises load balancer addresses, so that minato need not.
 	AdvertisedByCNI bool
 }
@@ -26,7 +26,7 @@ type Overview struct {
 type ClusterComponent struct {
 	Name     string   `json:"job"`
 	Needed   bool     `json:"needed"`
-	ServedBy []string `json:"servedBy"` // the providers that are ready
+	ServedBy []string `json:"servedBy"` // the programs that provide it and are ready
 	Outages  []Fault  `json:"outages,omitempty"`
 }
 
@@ -60,7 +60,7 @@ func (o *Overview) Component(name string) *ClusterComponent {
 // AddAddressOutages records unreachable addresses and exhausted pools as outages of the load balancer component.
 func (o *Overview) AddAddressOutages(addresses []Address, a Allocation) {
 	var failed ClusterComponent
-	// An address without an advertisement counts as unreachable too, unless the CNI plugin advertises it.
+	// An address that no advertisement selects is unreachable too, unless the CNI plugin advertises it.
 	unreachable := slices.DeleteFunc(slices.Clone(addresses), func(a Address) bool {
 		return !a.IsUnreachable() && (!a.Unadvertised || o.AdvertisedByCNI)
 	})

@@ -2,8 +2,8 @@ package report
 
 import "net/netip"
 
-// InspectConnections is the inspect request that lists the TCP connections from an agent's node to the remote port in
-// the parameter "port". They show whether other software has a BGP session. Every agent supports it.
+// InspectConnections names the request /inspect/connections, which lists the TCP connections from an agent's node to
+// the remote port given in the parameter "port". It is used to detect the BGP sessions of other software.
 const InspectConnections = "connections"
 
 // Connection is an established TCP connection.

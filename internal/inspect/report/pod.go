@@ -15,18 +15,18 @@ const (
 	ComponentDNS          = "dns"
 	ComponentLoadBalancer = "loadbalancer"
 	ComponentIngress      = "ingress"
-	// ComponentController takes over the cluster-wide work from the agents. Together with ComponentLoadBalancer, it
-	// allocates addresses.
+	// ComponentController does the cluster-wide work in place of the agents. It allocates addresses only if
+	// ComponentLoadBalancer is enabled too.
 	ComponentController = "controller"
 )
 
 // Pod is the status that an agent, a DNS pod or an Ingress pod reports about itself.
 type Pod struct {
 	Version           string    `json:"version"`
-	Time              time.Time `json:"time"` // by the pod's clock, as are the times of Components
+	Time              time.Time `json:"time"` // when the report was made; like all its times, by the pod's clock
 	EnabledComponents []string  `json:"jobs"`
-	// Serving is false while an agent starts or waits for another agent on its node. The fields from Revision on are
-	// empty then.
+	// Serving is false while an agent is starting, or waiting to replace the old agent on its node. Revision and the
+	// fields after it are then empty.
 	Serving bool `json:"serving"`
 	Standby bool `json:"standby,omitempty"` // a newer agent has taken over the node
 	Leader  bool `json:"leader,omitempty"`
@@ -36,14 +36,14 @@ type Pod struct {
 	Problems []ComponentError `json:"problems,omitempty"`
 	Warnings []ComponentError `json:"warnings,omitempty"` // these do not make the pod unhealthy
 
-	Revision   uint64            `json:"revision"` // not comparable between pods
+	Revision   uint64            `json:"revision"` // of the pod's own snapshot; not comparable between pods
 	Services   int               `json:"services"`
 	Components []ComponentStatus `json:"components,omitempty"`
-	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is large. Heartbeats omits agents from
-	// which none was ever received.
+	// SendsHeartbeats is false if there is no heartbeat key, or if the cluster is too large for heartbeats.
 	SendsHeartbeats bool        `json:"sendsHeartbeats,omitempty"`
-	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"`
-	// Addresses are the load balancer addresses that this node is elected to announce. The leader also lists all others.
+	Heartbeats      []Heartbeat `json:"heartbeats,omitempty"` // omits the agents that were never heard from
+	// Addresses are the load balancer addresses that this node is elected to announce. The leader's report has all
+	// addresses of the cluster.
 	Addresses []Address `json:"addresses,omitempty"`
 	// Allocation is set only by the leader.
 	Allocation Allocation `json:"allocation,omitzero"`
@@ -67,12 +67,12 @@ func (p *Pod) Faults() []ComponentError {
 	return faults
 }
 
-// Heartbeat is one agent's view of the agent on Node, which may be itself.
+// Heartbeat is what the reporting agent knows about the agent on Node. There is one for the reporting agent too.
 type Heartbeat struct {
 	Node       string               `json:"node"`
 	State      string               `json:"state"`
-	Interfaces *model.LANInterfaces `json:"links,omitempty"` // see model.Peer
-	// These decide which node announces an address; see model.Peer.
+	Interfaces *model.LANInterfaces `json:"links,omitempty"` // nil unless a LAN interface is down
+	// These flags affect which node is elected to announce an address. model.Peer explains each.
 	SupportsDSR  bool `json:"spreads,omitempty"`
 	ElectionV2   bool `json:"electionV2,omitempty"`
 	SeenAllPeers bool `json:"heardAll,omitempty"`
@@ -82,9 +82,9 @@ type Heartbeat struct {
 const (
 	HeartbeatAlive    = "heard"
 	HeartbeatNew      = "new"     // alive, but only for a short time so far
-	HeartbeatIsolated = "cut off" // it receives no heartbeats from most other agents
+	HeartbeatIsolated = "cut off" // the agent receives no heartbeats from most other agents
 	HeartbeatDead     = "silent"
-	HeartbeatStopped  = "stopped" // only the agent is gone
+	HeartbeatStopped  = "stopped" // the agent has stopped, but its node has not failed
 )
 
 var heartbeatStateByPeerState = [...]string{
@@ -133,7 +133,7 @@ type Address struct {
 	Address   netip.Addr `json:"address"`
 	Services  []string   `json:"services"`
 	Node      string     `json:"node,omitempty"` // the node elected to announce it
-	Announced bool       `json:"announced"`      // as reported by that node's agent
+	Announced bool       `json:"announced"`      // the elected node's agent confirms that it announces it
 	// Needed is true if minato is responsible for announcing the address and it has endpoints. Unadvertised is true if no
 	// advertisement selects it.
 	Needed       bool `json:"needed,omitempty"`
@@ -157,14 +157,14 @@ func (a Address) Problem() string {
 
 // BGPRouting says which nodes advertise an address by BGP.
 type BGPRouting struct {
-	// BGPOnly says that the address is not meant to be announced on the LAN. Announced and Reason of the Address are then
-	// about BGP too.
+	// BGPOnly is true if the address does not use layer 2 announcements. Address.Announced and Address.Reason then
+	// describe the BGP state.
 	BGPOnly bool `json:"only,omitempty"`
-	// Entries lists only the first few nodes; otherwise a report would grow with addresses times nodes.
+	// Entries lists only the first few advertising nodes, to keep the report small in a large cluster.
 	Entries        []EntryNode `json:"entries,omitempty"`
-	OmittedEntries int         `json:"more,omitempty"` // the number of further nodes
-	// Advertised is true if a BGP session for the address is up. The client sets it, because an agent knows only its own
-	// sessions.
+	OmittedEntries int         `json:"more,omitempty"` // the number of nodes left out of Entries
+	// Advertised is true if a BGP session for the address is up. The CLI computes it from the reports of all agents,
+	// because each agent knows only its own sessions.
 	Advertised bool   `json:"advertised,omitempty"`
 	Reason     string `json:"reason,omitempty"` // why it is not advertised
 }
@@ -173,23 +173,23 @@ type BGPRouting struct {
 type EntryNode struct {
 	Node  string   `json:"node"`
 	Peers []string `json:"peers"`
-	Down  bool     `json:"down,omitempty"` // the sessions with all Peers are down; set by the client
+	Down  bool     `json:"down,omitempty"` // all its sessions with Peers are down; set by the CLI
 }
 
-// Inspect requests that an agent with the proxy component answers about its node.
+// The names of the /inspect/NAME requests about a node. Only an agent that runs the proxy component answers them.
 const (
 	InspectMachine = "machine" // returns a Machine
 	// InspectKernel returns an explain.KernelState. Its parameters are scope, address, protocol, nodePort and client.
 	InspectKernel  = "kernel"
-	InspectListens = "listens" // returns a bool, for the parameters address and protocol
+	InspectListens = "listens" // returns whether a socket listens, given the parameters address and protocol
 )
 
-// InspectPools is the inspect request that returns an agent's Pools if they come from a ConfigMap, and null otherwise.
-// Only the agents know where that ConfigMap is. BGP pools are included only with the parameter "bgp", because older
-// clients would misread them.
+// InspectPools names the request for an agent's Pools. The answer is null unless the pools come from a ConfigMap, whose
+// location only the agents know. BGP pools are included only with the parameter "bgp", because older CLIs would misread
+// them.
 const InspectPools = "pools"
 
-// Pools is the configuration of load balancers.
+// Pools is the load balancer configuration that an agent uses.
 type Pools struct {
 	model.LoadBalancing
 	// NodeLabels holds, for each node, the labels that the configuration's selectors use.
@@ -202,13 +202,15 @@ type Machine struct {
 	KubeProxyRules []string                `json:"kubeProxy,omitempty"` // where kube-proxy has rules
 	// DisabledForwardingSysctls lists the IP forwarding sysctls that are off.
 	DisabledForwardingSysctls []string `json:"notForwarded,omitempty"`
-	BlockingChains            []string `json:"closedChains,omitempty"` // see firewall.ListBlockingChains
-	// StrictRPFilterInterfaces lists the interfaces on which rp_filter drops routed clients.
+	// BlockingChains lists the nftables chains of other firewalls that drop forwarded packets.
+	BlockingChains []string `json:"closedChains,omitempty"`
+	// StrictRPFilterInterfaces lists the interfaces on which strict rp_filter drops clients from other subnets.
 	StrictRPFilterInterfaces []string `json:"strictLinks,omitempty"`
 	// ConntrackCount and ConntrackMax are the current and the maximum number of conntrack entries, or 0 if unknown.
 	ConntrackCount int `json:"tracked"`
 	ConntrackMax   int `json:"maxTracked"`
 }
 
-// EventEnd is the event type of the last entry in a pod's list of flows. Its reason explains why a list is empty.
+// EventEnd is the event type of the marker that ends a pod's list of flows. If the list is empty, the marker's Reason
+// says why.
 const EventEnd = "end of list"

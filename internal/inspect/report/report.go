@@ -15,14 +15,14 @@ import (
 // lagGracePeriod is how long a component may lag behind and still be healthy. Every change causes a short lag.
 const lagGracePeriod = 10 * time.Second
 
-// ComponentStatus says how far a component has applied the newest revision.
+// ComponentStatus says whether a component has applied the newest snapshot, and how far it lags behind.
 type ComponentStatus struct {
 	status.Entry
 	RevisionsBehind uint64 `json:"behind"`
 	Frozen          bool   `json:"frozen,omitempty"`
 }
 
-// ComponentStatuses returns the status of each component on board b, relative to the revision of snapshot s.
+// ComponentStatuses returns the status of each component in b, and how many revisions it lags behind snapshot s.
 func ComponentStatuses(b *status.Board, s *model.Snapshot) []ComponentStatus {
 	statuses := []ComponentStatus{}
 	for _, e := range b.Entries() {
@@ -59,8 +59,8 @@ type ComponentError struct {
 	Error string `json:"error"`
 }
 
-// Findings lists the quarantined objects, the findings on board b, and address conflicts. Warnings do not make a
-// cluster unhealthy.
+// Findings lists what is wrong: the quarantined objects, the findings that components have posted to b, and address
+// conflicts. Only problems make a cluster unhealthy.
 func Findings(b *status.Board, s *model.Snapshot) (problems, warnings []ComponentError) {
 	for _, a := range s.Quarantined {
 		problems = append(problems, ComponentError{Part: "set aside", Error: a.String()})

@@ -15,8 +15,7 @@ import (
 	"minato/internal/text/plural"
 )
 
-// maxListedSessions is the largest number of BGP sessions that are all listed. Above it, only sessions with a problem
-// are.
+// maxListedSessions limits the table of BGP sessions. If there are more, it shows only those with a problem.
 const maxListedSessions = 50
 
 // sessionProblem describes why a session is down or degraded. It returns "" for a healthy session.
@@ -51,7 +50,7 @@ func WriteSessions(w io.Writer, sessions []status.BGPSession) error {
 
 	for _, s := range listed {
 		since, state := "-", "up"
-		if !s.Since.IsZero() { // an age would change constantly, and make `status --watch` reprint the table
+		if !s.Since.IsZero() { // print a time, not an age, so that `status --watch` sees no constant change
 			since = s.Since.UTC().Format(time.RFC3339)
 		}
 		if problem := sessionProblem(s); problem != "" {
@@ -97,8 +96,7 @@ func SessionWarnings(sessions []status.BGPSession) (warnings []string) {
 	return warnings
 }
 
-// ToExplainSessions converts sessions to the type of package explain, which only computes plans and so cannot read the
-// status board.
+// ToExplainSessions converts BGP sessions to the type that package explain uses.
 func ToExplainSessions(sessions []status.BGPSession) (converted []explain.Session) {
 	for _, s := range sessions {
 		state := explain.SessionDown

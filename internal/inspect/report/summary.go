@@ -24,7 +24,7 @@ type Summary struct {
 // SummaryLine is a line of a Summary.
 type SummaryLine struct{ Label, Text string }
 
-// Remarks collects problems or warnings. Places that have the same remark are printed on one line.
+// Remarks collects problems or warnings. If several pods or nodes report the same text, it is printed only once.
 type Remarks struct {
 	texts        []string
 	placesByText map[string][]string
