@@ -13,8 +13,8 @@ import (
 	"minato/internal/model"
 )
 
-// DSRPort describes how one node handles a TCP port with direct server return. Only the shares of the node that
-// announces the address affect clients.
+// DSRPort describes how one node would spread a TCP port's connections over the nodes with direct server return. This
+// affects clients only if that node is the one that announces the address.
 type DSRPort struct {
 	Port    uint16 `json:"port"`
 	Service string `json:"service"`

@@ -28,11 +28,11 @@ type Listener struct {
 	Port        uint16        `json:"port"`
 	Protocol    string        `json:"protocol"`
 	Hostname    string        `json:"hostname,omitempty"`
-	Problem     string        `json:"problem,omitempty"` // why it serves nothing
+	Problem     string        `json:"problem,omitempty"` // why the listener is invalid
 	Rules       []GatewayRule `json:"rules"`
 }
 
-// GatewayRule is one match of a route, for one hostname.
+// GatewayRule is one entry of a route rule's matches, for one hostname.
 type GatewayRule struct {
 	Host     string            `json:"host"`
 	Match    string            `json:"match"`
@@ -43,7 +43,7 @@ type GatewayRule struct {
 	Problem  string            `json:"problem,omitempty"`
 	Backends []WeightedBackend `json:"backends"`
 
-	targetText string // the column TO of the text output
+	targetText string // shown in the TO column of the text output
 }
 
 // WeightedBackend is a backend of a rule.
@@ -54,7 +54,7 @@ type WeightedBackend struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// gatewayRows lists all Gateways. If only names a Service, it lists just the rules that use that Service.
+// gatewayRows lists all Gateways. If only is set, it lists just the rules that use that Service.
 func gatewayRows(p *route.Plan, only model.ServiceName) (out []Gateway) {
 	showAll := only == model.ServiceName{}
 	for g, listeners := range p.Gateways() {

@@ -14,7 +14,7 @@ import (
 
 // Service is one row of the view "services".
 type Service struct {
-	Service               string       `json:"service"` // "namespace/name", in all rows of this package
+	Service               string       `json:"service"` // "namespace/name", as in all other rows
 	Type                  string       `json:"type"`
 	Headless              bool         `json:"headless,omitempty"`
 	ExternalName          string       `json:"externalName,omitempty"`
@@ -39,7 +39,7 @@ type Port struct {
 
 // Backend is an address and port of an endpoint.
 type Backend struct {
-	Address     netip.AddrPort `json:"address"` // port 0: a headless Service without ports
+	Address     netip.AddrPort `json:"address"` // the port is 0 for a headless Service without ports
 	Port        string         `json:"port,omitempty"`
 	Pod         string         `json:"pod,omitempty"`
 	Node        string         `json:"node,omitempty"`
@@ -50,7 +50,7 @@ type Backend struct {
 
 // Frontend is one row of the view "frontends": an address at which the node answers clients from outside.
 type Frontend struct {
-	Address  netip.AddrPort   `json:"address"` // unspecified for a NodePort: all NodePort addresses of the node
+	Address  netip.AddrPort   `json:"address"` // a NodePort has an unspecified IP, such as 0.0.0.0
 	Protocol string           `json:"protocol"`
 	Kind     string           `json:"kind"`
 	Service  string           `json:"service"`
@@ -85,7 +85,7 @@ type Announcement struct {
 	Reason        string            `json:"why,omitempty"` // why no node announces it
 	ExcludedNodes map[string]string `json:"notBy,omitempty"`
 	Interfaces    []string          `json:"interfaces,omitempty"`
-	BGP           *BGPRouting       `json:"bgp,omitempty"` // Node, ExcludedNodes and Interfaces concern only the LAN
+	BGP           *BGPRouting       `json:"bgp,omitempty"` // the fields above describe only layer 2 announcement
 	DSR           []DSRPort         `json:"directServerReturn,omitempty"`
 }
 
@@ -100,7 +100,7 @@ type EntryNode struct {
 	Node     string              `json:"node"`
 	Peers    []string            `json:"peers"`
 	Draining bool                `json:"draining,omitempty"`
-	Sessions []status.BGPSession `json:"sessions,omitempty"` // with these peers, as far as they are known
+	Sessions []status.BGPSession `json:"sessions,omitempty"` // the known sessions with Peers
 }
 
 // Routes is the view "routes".
@@ -108,14 +108,15 @@ type Routes struct {
 	Hosts    []Host    `json:"hosts"`
 	Gateways []Gateway `json:"gateways,omitempty"`
 	Backends []Pool    `json:"backends"`
-	// ClassProblems lists the settings of taken-over IngressClasses that do not work as written.
+	// ClassProblems lists the settings that do not work as written, for the IngressClasses that minato serves in place of
+	// ingress-nginx.
 	ClassProblems []string `json:"classProblems,omitempty"`
 }
 
 // Host holds the routes of one host name; an empty Host matches every name.
 type Host struct {
 	Host   string  `json:"host"`
-	Class  string  `json:"class,omitempty"` // set only if the class has a dedicated address
+	Class  string  `json:"class,omitempty"` // set only if the IngressClass has its own address
 	Secret string  `json:"secret,omitempty"`
 	Routes []Route `json:"routes"`
 }
@@ -127,7 +128,7 @@ type Route struct {
 	Service  string   `json:"service,omitempty"`
 	Port     string   `json:"port,omitempty"`
 	Ingress  string   `json:"ingress"`
-	Policies []string `json:"policies,omitempty"` // what else happens to the requests, as "NAME=VALUE"
+	Policies []string `json:"policies,omitempty"` // the route's other settings, as "NAME=VALUE"
 }
 
 // Pool holds the backends of a Service's port, as used by Ingresses and routes.
@@ -138,7 +139,8 @@ type Pool struct {
 	Backends []netip.AddrPort `json:"backends"`
 }
 
-// Rule is one row of the view "nftables": a frontend in one scope, and the verdict for connections to it.
+// Rule is one row of the view "nftables". It says what happens to connections to one frontend, either from inside or
+// from outside the node.
 type Rule struct {
 	Service           string           `json:"service"`
 	Address           netip.AddrPort   `json:"address"`
@@ -150,7 +152,7 @@ type Rule struct {
 	Masquerade        bool             `json:"masquerade,omitempty"`
 	Sources           []netip.Prefix   `json:"sources,omitempty"`
 	Endpoints         []netip.AddrPort `json:"endpoints"`
-	KernelDifferences []string         `json:"kernel,omitempty"` // differences in the node's kernel
+	KernelDifferences []string         `json:"kernel,omitempty"` // how the kernel's rules differ from this row
 }
 
 func serviceRows(s *model.Snapshot) []Service {
@@ -287,22 +289,22 @@ func skipReasonsByNode(skipped []announce.SkippedNode) map[string]string {
 	return reasons
 }
 
-// routeRows builds the view "routes" for the Service only, or for all Services if only is the zero name.
+// routeRows builds the view "routes". If only is set, the view is limited to that Service.
 func routeRows(p *route.Plan, only model.ServiceName) Routes {
 	out := Routes{Hosts: []Host{}, Gateways: gatewayRows(p, only), Backends: []Pool{}}
-	wanted := func(n table.PoolName) bool { return only == model.ServiceName{} || n.Service == only }
+	showAll := only == model.ServiceName{}
+	isShown := func(n table.PoolName) bool { return showAll || n.Service == only }
 	for _, class := range append([]string{""}, p.DedicatedClasses()...) {
-		out.Hosts = append(out.Hosts, hostRows(p.ClassView(class), class, wanted)...)
+		out.Hosts = append(out.Hosts, hostRows(p.ClassView(class), class, showAll, isShown)...)
 	}
 
-	// The zero name is wanted only if all Services are shown.
-	if wanted(table.PoolName{}) {
+	if showAll {
 		out.ClassProblems = p.AllClassProblems()
 	}
 
 	problems := p.PoolProblems()
 	for _, pool := range p.Pools() {
-		if !wanted(pool.Name) || pool.Name.Host != "" { // a pool with a Host is a server, not a Service
+		if !isShown(pool.Name) || pool.Name.Host != "" { // such a pool points at a host name or IP, not at a Service
 			continue
 		}
 		row := Pool{
@@ -319,8 +321,9 @@ func routeRows(p *route.Plan, only model.ServiceName) Routes {
 	return out
 }
 
-// hostRows returns the hosts served at the address of one class, each with the routes that use a wanted pool.
-func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (rows []Host) {
+// hostRows returns the hosts of one IngressClass, each with the routes that lead to a pool accepted by isShown. A host
+// without such routes is included only if showAll is true.
+func hostRows(p *route.Plan, class string, showAll bool, isShown func(table.PoolName) bool) (rows []Host) {
 	for _, h := range p.Hosts() {
 		host := Host{Host: h.Name, Class: class, Routes: []Route{}}
 		if h.TLS != nil && h.Passthrough == nil {
@@ -328,8 +331,8 @@ func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (ro
 		}
 
 		for _, r := range h.AllRules() {
-			uses := func(s table.PoolUse) bool { return wanted(s.Pool) }
-			if !wanted(r.FirstPool()) && !slices.ContainsFunc(r.Pools(), uses) {
+			usesShownPool := func(s table.PoolUse) bool { return isShown(s.Pool) }
+			if !isShown(r.FirstPool()) && !slices.ContainsFunc(r.Pools(), usesShownPool) {
 				continue
 			}
 
@@ -363,8 +366,7 @@ func hostRows(p *route.Plan, class string, wanted func(table.PoolName) bool) (ro
 			host.Routes = append(host.Routes, row)
 		}
 
-		// List a host without routes only if all Services are shown, which is when the zero name is wanted.
-		if len(host.Routes) > 0 || wanted(table.PoolName{}) {
+		if len(host.Routes) > 0 || showAll {
 			rows = append(rows, host)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"minato/internal/text/typo"
 )
 
-// ResolveService finds the Service of a selector: svc/NAME, svc/NAMESPACE/NAME, NAMESPACE/NAME or NAME. Without a
-// selector it returns the zero name, which means all Services.
+// ResolveService finds the Service named by q.Selector, which is svc/NAME, svc/NAMESPACE/NAME, NAMESPACE/NAME or NAME.
+// For an empty selector it returns an empty name, which stands for all Services.
 func ResolveService(s *model.Snapshot, q controlsocket.Query) (n model.ServiceName, err error) {
 	if q.Selector == "" {
 		return n, nil

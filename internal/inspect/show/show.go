@@ -39,7 +39,7 @@ type World struct {
 	Sessions          []status.BGPSession // the node's BGP sessions; in `minato up`, those of all nodes
 	// KernelState reads the kernel's state of a frontend, for comparison with the plan. If it is nil, nothing is compared.
 	KernelState func(nftables.Key) (nftables.ObservedFrontend, error)
-	// DSR asks the node about a TCP port with direct server return.
+	// DSR returns the node's direct server return state for a TCP address and port.
 	DSR func(netip.AddrPort) explain.DSR
 	// Connections reads the kernel's connection counters: of all Services, or of one Service with its endpoints.
 	Connections func(only model.ServiceName) ([]ConnectionCounters, error)
@@ -55,7 +55,7 @@ type View struct {
 // ErrUnknownView means that no view has the requested name.
 var ErrUnknownView = errors.New("no such view")
 
-// NewView builds the named view for the Service only, or for all Services if only is the zero name.
+// NewView builds the named view. If only is set, the view is limited to that Service.
 func NewView(name string, w World, only model.ServiceName) (View, error) {
 	switch name {
 	case "nftables":
@@ -71,7 +71,8 @@ func NewView(name string, w World, only model.ServiceName) (View, error) {
 	return v, nil
 }
 
-// viewWithoutKernelState builds a view that needs only plans and snapshots, not the kernel. It returns false for any other name.
+// viewWithoutKernelState builds a view that needs only plans and snapshots, not the kernel. It returns false for any
+// other name.
 func viewWithoutKernelState(name string, w World, only model.ServiceName) (View, bool) {
 	showAll := only == model.ServiceName{}
 	switch name {
