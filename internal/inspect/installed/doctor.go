@@ -21,8 +21,8 @@ import (
 // findings collects the results of checks.
 type findings []checklist.Result
 
-// add records one finding per line, with the fix attached to the last one. Long lists are truncated. It reports whether
-// there were any lines.
+// add records one finding for each of lines, and attaches fix to the last finding. It truncates long lists, and reports
+// whether it added anything.
 func (f *findings) add(check string, level checklist.Level, fix string, lines ...string) bool {
 	const maxLines = 10
 	if len(lines) > maxLines {
@@ -202,8 +202,8 @@ func (f *findings) checkCrossPodState(s Status) {
 	}
 }
 
-// checkReplicaSpread looks for replicas that share one node. That happens if the other nodes become ready later, because the
-// scheduler never moves a pod.
+// checkReplicaSpread warns if all DNS or Ingress replicas run on one node. That happens if the other nodes became ready
+// only after the pods were scheduled.
 func (f *findings) checkReplicaSpread(s Status) {
 	nodes := map[string]bool{}
 	replicas := map[string][]Pod{}

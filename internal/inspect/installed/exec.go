@@ -32,7 +32,7 @@ func (c *Cluster) dialPod(ctx context.Context, _, address string) (net.Conn, err
 		return nil, err.(error)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, c.longTimeout()) // a dial outlives the request that triggered it
+	ctx, cancel := context.WithTimeout(ctx, c.longTimeout()) // http.Transport keeps dialing after a request ends
 	defer cancel()
 
 	conn, err := podexec.Command{

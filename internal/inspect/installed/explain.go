@@ -18,8 +18,8 @@ import (
 // AgentNotes holds the extra lines that a cluster's agents contribute to the output of `explain`. The zero value adds
 // nothing.
 type AgentNotes struct {
-	// IsServiceProxy reports whether minato is the cluster's Service proxy. It is assumed to be if agents exist but none
-	// can be queried.
+	// IsServiceProxy is true if minato is the cluster's Service proxy. It is also true if there are agents but none of
+	// them can be queried.
 	IsServiceProxy bool
 
 	notes           []string
@@ -38,9 +38,8 @@ func (a AgentNotes) Annotate(r *explain.Result) {
 	}
 }
 
-// Attach adds live state from minato's pods to w. It queries one agent immediately for heartbeats and proxy settings,
-// and installs an explain.NodeSource that queries single nodes on demand until ctx is canceled. Attach never fails:
-// state that cannot be fetched is left out.
+// Attach adds live state from minato's pods to w. It asks one agent right away for heartbeats and proxy settings. It
+// also sets w.Nodes, which asks other agents on demand until ctx is canceled. State that cannot be fetched is left out.
 func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	pods, _, err := c.findPods(ctx, "")
 	if errors.Is(err, ErrNotInstalled) {
@@ -102,7 +101,7 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 		w.AgentsAnnounce = true
 		pools, _ := getJSON[*report.Pools](ctx, c, agent, "/inspect/"+report.InspectPools,
 			url.Values{"bgp": {"true"}}, c.Timeout)
-		if pools != nil { // otherwise explain uses the custom resources, or reports the announcer as unknown
+		if pools != nil { // nil unless the pools come from a ConfigMap and the agent answered
 			w.Snapshot = withAgentPools(w.Snapshot, pools)
 		}
 	}
@@ -130,8 +129,8 @@ func (c *Cluster) Attach(ctx context.Context, w *explain.World) AgentNotes {
 	return notes
 }
 
-// withAgentPools returns a copy of s with an agent's load balancer configuration. It also takes the node labels from the
-// agent, because a snapshot keeps only the labels that its own configuration selects on.
+// withAgentPools returns a copy of s with the load balancer configuration that an agent reported. It takes the node
+// labels from the agent too, because s has dropped the labels that only the agent's configuration selects on.
 func withAgentPools(s *model.Snapshot, pools *report.Pools) *model.Snapshot {
 	updated := s.Edit(func(e *model.Editor) {
 		for name, labels := range pools.NodeLabels {
@@ -175,7 +174,7 @@ type nodeReader struct {
 	ctx   context.Context
 	nodes map[string]node
 
-	// The components that the agents run.
+	// These say which components the agents run.
 	runsProxy        bool
 	runsLoadBalancer bool
 
@@ -184,8 +183,8 @@ type nodeReader struct {
 	reports    map[string]*report.Pod
 }
 
-// withAgent calls f with the agent that serves the named node. After a failure, it returns the same error without
-// calling f.
+// withAgent calls f with the agent that serves the named node. Once a call has failed for a node, later calls return
+// that error without calling f.
 func (n *nodeReader) withAgent(name string, f func(Pod) error) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -254,8 +253,8 @@ func (n *nodeReader) IsListening(
 	return listening, err
 }
 
-// UnannouncedReason returns why a node does not announce addr. It returns "" if the node does not respond, because the
-// line about the node's kernel already reports that.
+// UnannouncedReason returns why a node does not announce addr. It returns "" if the node does not respond, because
+// KernelState reports that error already.
 func (n *nodeReader) UnannouncedReason(node string, addr netip.Addr) (reason string) {
 	if !n.runsLoadBalancer {
 		return ""

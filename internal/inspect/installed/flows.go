@@ -26,7 +26,7 @@ type flowList struct {
 	*Cluster
 	query          url.Values
 	isWatch        bool
-	cancelRequests context.CancelCauseFunc // cancels the requests to all nodes when writing the output fails
+	cancelRequests context.CancelCauseFunc // called when writing the output fails
 
 	mu          sync.Mutex // guards the fields below
 	out         *printer.Writer
@@ -100,7 +100,7 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 	}
 
 	anySucceeded := slices.Contains(errs, nil)
-	// If no node has answered with a list, a "not found" from any of them is the most useful error.
+	// If all nodes failed, prefer a "not found" error, such as an unknown Service, because it helps the user most.
 	if i := slices.IndexFunc(errs, isNotFound); i >= 0 && !anySucceeded {
 		return errs[i]
 	}
@@ -110,13 +110,13 @@ func (l *flowList) finish(ctx context.Context, nodes []node, errs []error) error
 
 	missing := unreachedNodesError(nodes, errs)
 	if missing != nil {
-		l.emptyReason = "" // the other nodes may have connections
+		l.emptyReason = "" // do not explain an empty list: the missing nodes may have connections
 	}
 	return errors.Join(l.out.End(l.emptyReason), missing)
 }
 
-// requestNodeFlows requests the connections of a node. clients maps the IPs of the node's pods to their names; it is empty if
-// the account may not list pods in all namespaces.
+// requestNodeFlows requests the connections of a node. clients maps the IPs of the node's pods to their names; it is
+// empty if the account may not list pods in all namespaces.
 func (l *flowList) requestNodeFlows(ctx context.Context, n node) (body io.ReadCloser, clients map[netip.Addr]string,
 	err error) {
 	err = n.tryAgents(func(p Pod) (err error) {

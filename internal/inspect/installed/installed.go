@@ -32,7 +32,7 @@ import (
 	"minato/internal/source/kube"
 )
 
-// Cluster is a client for a cluster in which minato may be installed. Every command lists the pods again. It is safe
+// Cluster is a client for a cluster in which minato may be installed. It does not cache the list of pods, and is safe
 // for concurrent use.
 type Cluster struct {
 	// Timeout is how long a pod may take to respond. Commands that dump a node's kernel state wait four times as long.
@@ -45,7 +45,7 @@ type Cluster struct {
 	api                   kubernetes.Interface
 	agentNamespace        string
 	podTransport          *http.Transport
-	execDeniedByNamespace sync.Map // namespace → error, where pods/exec is forbidden; cleared by findPods
+	execDeniedByNamespace sync.Map // the error if pods/exec is forbidden there; cleared by findPods
 }
 
 // Open returns the Cluster for a kubeconfig and context; empty values select kubectl's defaults. namespace is the
@@ -61,7 +61,7 @@ func Open(kubeconfig, context, namespace string) (*Cluster, error) {
 // New is like Open, but takes a client configuration.
 func New(cfg *rest.Config, namespace string) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS = -1 // concurrency is limited instead
+	cfg.QPS = -1 // no client-side rate limit; maxParallelRequests bounds the load
 	api, err := kube.NewCommandClient(cfg)
 	if err != nil {
 		return nil, err

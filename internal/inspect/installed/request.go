@@ -49,7 +49,7 @@ func (c *Cluster) sendRequest(
 		isWatch:   params.Has("watch"),
 		idleTimer: time.AfterFunc(timeout, func() { cancel(fmt.Errorf("no answer within %s", timeout)) }),
 	}
-	// Here the timer limits the wait for the response. Later, Read restarts it unless the request is a watch.
+	// The timer first limits the wait for the response headers. Read restarts it for the body.
 	defer body.idleTimer.Stop()
 
 	request := (&http.Request{
@@ -138,7 +138,6 @@ func getJSON[T any](
 	return result, nil
 }
 
-// fetchReport requests a pod's status report.
 func (c *Cluster) fetchReport(ctx context.Context, p Pod) (*report.Pod, error) {
 	r, err := getJSON[report.Pod](ctx, c, p, "/status", nil, c.Timeout)
 	if err != nil {
@@ -192,8 +191,9 @@ func (c *Cluster) listAgentNodes(ctx context.Context, only string) ([]node, erro
 	return nil, errors.New("minato has no agent here, so it programs no kernel; `minato status` lists the pods")
 }
 
-// tryAgents calls f for each agent of the node, newest first, until one responds; only the serving agent does. If none
-// responds, it returns the error of the oldest agent, which is most likely the serving one.
+// tryAgents calls f for each agent of the node, newest first, until one answers. During a rolling update, only the
+// agent that currently serves the node does. If all fail, it returns the error of the oldest agent, which is most
+// likely the serving one.
 func (n node) tryAgents(f func(Pod) error) (err error) {
 	for _, p := range n.agents {
 		err = f(p)
@@ -231,8 +231,8 @@ func (g namesByMessage) lines() (lines []string) {
 	return lines
 }
 
-// unreachedNodesError returns an error that names the nodes that did not respond, or nil if all did. errs has one element
-// per node.
+// unreachedNodesError returns an error that names the nodes that did not respond, or nil if all did. errs has one
+// element per node.
 func unreachedNodesError(nodes []node, errs []error) error {
 	failures := namesByMessage{}
 	for i, err := range errs {

@@ -10,8 +10,8 @@ import (
 	"minato/internal/inspect/report"
 )
 
-// mergeSessions returns the BGP sessions of all pods without duplicates. During a rolling update a node has two agents,
-// and the session that is up wins.
+// mergeSessions returns the BGP sessions of all pods without duplicates. During a rolling update, two agents may report
+// the same session; if either says that it is up, that report is kept.
 func mergeSessions(pods []PodStatus) (sessions []status.BGPSession) {
 	for _, p := range pods {
 		if p.Report != nil {
@@ -25,7 +25,7 @@ func mergeSessions(pods []PodStatus) (sessions []status.BGPSession) {
 		}
 		return 1
 	}
-	// Sort the session that is up first, because CompactFunc keeps the first of each node and peer.
+	// CompactFunc keeps the first session of each node and peer, so sort sessions that are up before those that are down.
 	slices.SortStableFunc(sessions, func(a, b status.BGPSession) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Peer, b.Peer), down(a)-down(b))
 	})
@@ -34,7 +34,6 @@ func mergeSessions(pods []PodStatus) (sessions []status.BGPSession) {
 
 // sessionStates records which of the reported BGP sessions are up.
 type sessionStates struct {
-	// keyed by node and peer
 	upByNodeAndPeer map[[2]string]bool
 	anyUp           bool
 }
@@ -51,7 +50,6 @@ func newSessionStates(sessions []status.BGPSession) sessionStates {
 // applyTo returns a copy of the leader's BGP plan for an address, updated with the actual state of the sessions.
 func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 	plan.Entries = slices.Clone(plan.Entries)
-	// unknown is set if some session was not reported by its agent.
 	hasUnreportedSession := false
 	for i, e := range plan.Entries {
 		allDown := true
@@ -64,7 +62,8 @@ func (s sessionStates) applyTo(plan report.BGPRouting) *report.BGPRouting {
 		plan.Entries[i].Down = allDown
 	}
 
-	// If the plan omits some nodes, any session that is up may belong to one of them.
+	// plan.Entries lists only the first few advertising nodes. The sessions of the others cannot be matched, so assume
+	// that the address is advertised if any session in the cluster is up.
 	plan.Advertised = plan.Advertised || (plan.OmittedEntries > 0 && s.anyUp)
 	switch {
 	case plan.Advertised || len(plan.Entries) == 0:
@@ -107,7 +106,7 @@ func (n *nodeReader) Sessions(nodes []string) (sessions []explain.Session) {
 	nodes = nodes[:min(len(nodes), maxParallelRequests)]
 	reports := make([]*report.Pod, len(nodes))
 	errs := make([]error, len(nodes))
-	// Fetch the reports that are not cached, except from nodes that have failed before. The maps are updated below.
+	// Fetch the reports that are not cached, and skip nodes that have failed before.
 	forEachParallel(len(nodes), func(i int) {
 		reports[i] = n.reports[nodes[i]]
 		errs[i] = n.errsByNode[nodes[i]]

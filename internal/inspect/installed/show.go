@@ -93,7 +93,7 @@ func (c *Cluster) findServingPod(ctx context.Context, pods []Pod, component stri
 		}
 	}
 
-	// All agents run the same components, so one agent without the component speaks for the rest.
+	// All agents run the same components. If one lacks the component, so do the agents that did not answer.
 	onlyAgents := !slices.ContainsFunc(pods, func(p Pod) bool { return !isAgent(p) })
 	if len(failures) == 0 || (withoutComponent > 0 && onlyAgents) {
 		return Pod{}, nil, fmt.Errorf("%w %s", errComponentNotRunning, component)
@@ -117,10 +117,12 @@ func podRank(p Pod, component string) int {
 	return rank
 }
 
-// fetchFirstAcceptedReport fetches reports from pods until accept returns true for one. Only accepted reports have a nil error. The
-// first pod nearly always succeeds, so the others are queried only if it fails or is slow, as when its node has just
-// died.
-func (c *Cluster) fetchFirstAcceptedReport(ctx context.Context, pods []Pod, accept func(*report.Pod) bool) ([]*report.Pod, []error) {
+// fetchFirstAcceptedReport fetches reports from pods until accept returns true for one. It returns a report and an
+// error for each pod; only an accepted report has a nil error. The other pods are asked only if the first one fails or
+// is slow, as when its node has just died.
+func (c *Cluster) fetchFirstAcceptedReport(
+	ctx context.Context, pods []Pod, accept func(*report.Pod) bool,
+) ([]*report.Pod, []error) {
 	reports := make([]*report.Pod, len(pods))
 	errs := make([]error, len(pods))
 	ctx, stop := context.WithCancel(ctx)
@@ -146,7 +148,6 @@ func (c *Cluster) fetchFirstAcceptedReport(ctx context.Context, pods []Pod, acce
 		switch {
 		case errs[i] != nil:
 		case accept(reports[i]):
-			// Cancel the requests to the other pods.
 			stop()
 		default:
 			errs[i] = errReportRejected

@@ -30,7 +30,7 @@ type Status struct {
 	Warnings   []string                  `json:"warnings,omitempty"` // do not affect Healthy
 	NotChecked []string                  `json:"notChecked,omitempty"`
 
-	// Structured details for Doctor. Some of them are also in Problems and Warnings.
+	// Doctor uses these details. Some of them also appear as text in Problems and Warnings.
 	duplicateAnnouncements, leaderProblems           []string
 	workloadFaults, missingValues, componentWarnings []report.Fault
 }
@@ -42,7 +42,7 @@ type PodStatus struct {
 	State   string      `json:"state"`            // a short summary; details are in Report
 	Report  *report.Pod `json:"report,omitempty"` // nil if the pod did not respond
 
-	reportErr error // why Report is nil
+	reportErr error
 }
 
 // Status queries all pods, or only those on node if it is not empty. It returns ErrNotInstalled if the cluster has no
@@ -56,7 +56,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 		cancel()
 	}
 
-	// A forbidden or missing resource is only listed as not checked, below. Any other error counts as a fault.
+	// Missing permissions or resources only make the overview "not checked". Any other error is a fault.
 	if overviewErr != nil && !apierrors.IsForbidden(overviewErr) && !apierrors.IsNotFound(overviewErr) {
 		overview.Faults = append(overview.Faults, report.Fault{
 			Advice: "try again, and check the API servers",
@@ -66,7 +66,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 	}
 
 	pods, forbidden, err := c.findPods(ctx, node)
-	// Continue without pods if minato's workloads exist, because the overview then says what is wrong with them.
+	// Having no pods is not an error if minato's workloads exist, because the overview then says why they have none.
 	if err != nil && (!errors.Is(err, ErrNotInstalled) || !overview.Installed) {
 		return Status{}, err
 	}
@@ -96,7 +96,7 @@ func (c *Cluster) Status(ctx context.Context, node string) (Status, error) {
 // buildStatus evaluates the pods' reports. Cluster-wide checks run only if allNodes is true.
 func buildStatus(pods []PodStatus, allNodes bool) Status {
 	s := Status{Pods: pods, Healthy: true}
-	// First find the nodes that have a serving agent, because the health of a second agent depends on that.
+	// Find the nodes that have a serving agent. On those nodes, a second agent that does not serve is still healthy.
 	served := map[string]bool{}
 	notChecked := namesByMessage{}
 	for _, p := range pods {
@@ -187,8 +187,8 @@ func (p PodStatus) evaluateHealth(nodeServed bool) (state string, healthy bool) 
 	return "ok", true
 }
 
-// electionGroup names the group of pods whose leader election p depends on, or returns "" for an agent that only runs
-// the proxy. If minato-controller is installed, the agents depend on its election.
+// electionGroup names the pods that elect p's leader, as in "the DNS pods". For an agent, those are the pods of
+// minato-controller if it is installed. An agent that runs only the proxy needs no leader, and gets "".
 func (p PodStatus) electionGroup(hasController bool) string {
 	switch {
 	case p.Workload == WorkloadDNS:
@@ -238,7 +238,7 @@ func heartbeatWarnings(pods []PodStatus) (warnings []string) {
 	for _, p := range agents {
 		states := map[string]string{}
 		for _, other := range agents {
-			states[other.Node] = report.HeartbeatDead // a node that was never heard from is not in the report
+			states[other.Node] = report.HeartbeatDead // the default, as reports omit nodes that were never heard from
 		}
 		for _, h := range p.Report.Heartbeats {
 			states[h.Node] = h.State
@@ -263,7 +263,7 @@ func (s *Status) mergeAddresses() {
 	agentAnswered := map[string]bool{}
 	bgpByAddr := map[netip.Addr]*report.BGPRouting{}
 	states := newSessionStates(s.Sessions)
-	// Several pods may report an address. Prefer a row that announces it, and next one that has a reason.
+	// Several pods may report the same address. Prefer a report that it is announced, then one that says why not.
 	rank := func(a report.Address) int {
 		if a.Announced {
 			return 2
@@ -305,7 +305,8 @@ func (s *Status) mergeAddresses() {
 		} else if !a.Announced && agentAnswered[a.Node] {
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but does not announce it yet")
 		} else if !a.Announced {
-			// If a node is elected, it may be announcing the address. Its silent agent is reported separately.
+			// The elected node's agent did not answer, but may well be announcing the address. Do not report an outage of the
+			// address; the agent's failure is reported separately.
 			a.Needed = a.Needed && a.Node == ""
 			a.Reason = cmp.Or(a.Reason, a.Node+" is chosen, but its agent was not queried or has not answered")
 		}

@@ -56,7 +56,6 @@ func (s Status) summarizePods(sum *report.Summary) {
 }
 
 // summarizeComponents adds a line that lists the working components, naming any third-party software that serves them.
-// The other components are either listed as problems or not needed.
 func (s Status) summarizeComponents(sum *report.Summary) {
 	isThirdParty := func(program string) bool { return !strings.HasPrefix(program, "minato") }
 	var served []string

@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// maxPodRows is the most pods that the table lists in full. With more, it shows only leaders and pods with problems or
-	// warnings.
+	// maxPodRows limits the table of pods. A larger cluster shows only leaders and pods with problems or warnings.
 	maxPodRows = 50
 	// minWatchInterval is the shortest pause between two polls of `status --watch`.
 	minWatchInterval = 2 * time.Second
@@ -192,7 +191,7 @@ func (p PodStatus) faultLines() (lines []string) {
 	return lines
 }
 
-// warningLines lists the pod's warnings, and its components' notes about requests that they cannot fulfill.
+// warningLines lists the pod's warnings and the notes of its components.
 func (p PodStatus) warningLines() (lines []string) {
 	if p.Report == nil {
 		return nil
