@@ -20,13 +20,13 @@ const RequestFlag = "probe-order"
 type ProbeRequest struct {
 	Delay    time.Duration `json:"Delay"`
 	Steps    *Steps        `json:"Steps"`    // may be nil
-	Protocol string        `json:"Protocol"` // return the socket tables of this protocol; may be empty
+	Protocol string        `json:"Protocol"` // if "tcp" or "udp", also return that protocol's socket tables
 }
 
 // ProbeResponse is the result of a ProbeRequest.
 type ProbeResponse struct {
 	Observations
-	SocketTables string `json:"Tables"` // see Prober.Sockets
+	SocketTables string `json:"Tables"` // the content of /proc/net/PROTOCOL and PROTOCOL6
 }
 
 // HandleRequest runs the JSON-encoded ProbeRequest in text from this process, and writes a ProbeResponse to out.

@@ -13,8 +13,9 @@ import (
 	"minato/internal/text/plural"
 )
 
-// policiesMayBlock reports whether NetworkPolicies could have caused a failure. With `minato up`, the calculated policy
-// decisions are exact. Other policy engines may decide differently whenever a policy selects the client or a backend.
+// policiesMayBlock reports whether NetworkPolicies could have caused a failure. With `minato up`, minato enforces them
+// itself, so it can trust its own calculation. In other clusters, any policy that selects the client or a backend is a
+// suspect.
 func (e *evaluator) policiesMayBlock() bool {
 	undecided := func(d explain.PolicyDecision) bool { return d.Verdict != explain.PolicyAllowed }
 	p := e.result.NetworkPolicies
@@ -56,7 +57,7 @@ func (e *evaluator) diagnoseDNSFailure(addrFinding finding) finding {
 		f.reason += " (" + lookup.Detail + ")"
 	}
 
-	// Refine the reason. A link-local server is not wrong, because it may be NodeLocal DNSCache.
+	// Blame the client's DNS server if it is not the cluster's. A link-local one may be NodeLocal DNSCache, so accept it.
 	server := lookup.DNSServer
 	clusterDNS := e.result.Target.DNSServers
 	wrongServer := server.IsValid() && !server.IsLinkLocalUnicast() && len(clusterDNS) > 0 &&
@@ -86,8 +87,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	}
 
 	node := cmp.Or(r.Node, "the node")
-	// With the policy Local, a proxy that has the wrong node name finds no local backend and drops the packets. The defer
-	// appends this hint to the advice of whichever case applies below.
+	// With traffic policy Local, a proxy that is configured with the wrong node name finds no local backend and drops the
+	// packets. Add this hint after all other advice.
 	if r.Policy == "Local" && o.Outcome == TimedOut && !r.HasMultipleEntryNodes() && !r.Target.IsInstance && !r.UsesDSR() {
 		defer func() {
 			f.advice = append(f.advice, "with the policy Local, the proxy must know its node as "+node+" (--hostname-override)")
@@ -122,7 +123,7 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 		if r.Gateway != nil {
 			f.advice = []string{"check that the Gateway's proxies run and have this address, and the firewalls on the way"}
 		}
-	// No Service frontend is involved, or not the calculated one.
+	// The probe did not connect to a Service's address, or not to the expected one.
 	case r.Kind == "" || e.resolvedToUnexpectedAddr():
 		f.advice = []string{"check that a program listens there, and the firewalls on the way"}
 		if r.Service == "" && r.Reason != "" && !e.resolvedToUnexpectedAddr() {
@@ -176,8 +177,8 @@ func (e *evaluator) diagnoseAddressFailure(o Observation, failed int) (f finding
 	return f
 }
 
-// onlySameNodeBackendsFail reports whether the failures could be limited to backends on the client's node. That
-// requires evidence that the proxy works otherwise: a successful connection or DNS lookup.
+// onlySameNodeBackendsFail reports whether the Service may fail only for backends on the client's own node. There must
+// be such a backend, and a successful connection or DNS lookup must show that the Service proxy works otherwise.
 func (e *evaluator) onlySameNodeBackendsFail(working []backend, failed int) bool {
 	onClientNode := func(b backend) bool { return b.Node == e.result.From.Node }
 	allOnClientNode := !slices.ContainsFunc(working, func(b backend) bool { return !onClientNode(b) })
@@ -207,7 +208,7 @@ func (e *evaluator) interpretHTTPStatus() (doubt, advice string) {
 			"correct the rewrite in " + cmp.Or(e.result.Target.LastHop.Object,
 				"the rule") + ", or let the program serve that path"
 	case e.observed.Status == 404 && e.result.Target.IsInstance && !keepsPrefix:
-		// The proxy is known to have the rule, so the 404 comes from the application.
+		// `minato up` is known to serve this rule, so the 404 is the application's own answer.
 	case e.observed.Status == 404 && e.result.Gateway != nil:
 		return "either the backend does not know the path, or the Gateway does not have the route yet",
 			"read the status of " + e.result.Gateway.Route
@@ -228,7 +229,7 @@ func (e *evaluator) diagnoseBadGatewayStatus(broken []backend) finding {
 	f := finding{advice: []string{"read the logs of the proxy and the backend" +
 		e.textIfPoliciesMayBlock(", and check that NetworkPolicies let the proxy reach the backends")}}
 
-	// Only refusals count: other failures of the client's direct connections say nothing about the proxy's connections.
+	// Consider only backends that refused the probe. A timeout may affect the probe's path, but not the proxy's.
 	broken = slices.DeleteFunc(broken, func(b backend) bool { return b.Outcome != Refused })
 	if len(broken) > 0 {
 		f = e.diagnoseBackendFailure(broken)
@@ -270,7 +271,7 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 		f.portClosed = b.sockets != nil && !b.isListening()
 	}
 
-	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.causeObserved { // the calculation knows the cause
+	if b.Verdict != explain.Delivered && b.OnwardPath != "" && !f.causeObserved { // use the calculated cause
 		f.reason = b.OnwardPath
 		f.cause = e.result.Cause
 		f.advice = e.result.Advice
@@ -281,7 +282,7 @@ func (e *evaluator) diagnoseBackendFailure(broken []backend) finding {
 	subjectCount := 1
 	total := len(e.backends)
 	if e.untriedBackends > 0 && len(e.steps.Backends) == 0 {
-		subject = b.Addr.String() // from outside the cluster, only a few backends were inspected
+		subject = b.Addr.String() // the client is outside the cluster, so no backend was probed directly
 	} else if e.untriedBackends > 0 {
 		subject = fmt.Sprintf("%d of %d tried backends", len(sameOutcome), total)
 		subjectCount = len(sameOutcome)
@@ -344,7 +345,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 		where = "in pod " + b.Pod
 	}
 
-	// Split the sockets into those on the requested port, and up to 8 other ports that are reachable from outside.
+	// Collect the sockets on the requested port, and up to 8 other ports that are not bound to loopback.
 	var samePort []netip.AddrPort
 	var otherPorts []string
 	for _, s := range b.sockets {
@@ -370,7 +371,7 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 			advice: []string{"check " + e.textIfPoliciesMayBlock("the NetworkPolicies of the client and the backend, and ") +
 				"the firewalls of the nodes and in the pod"},
 		}
-	// The right port, but the wrong address.
+	// The application listens on the right port, but on the wrong address.
 	case len(samePort) > 0:
 		everywhere := "0.0.0.0"
 		if b.Addr.Addr().Is6() {
@@ -393,7 +394,9 @@ func (e *evaluator) diagnoseRefusal(b backend) finding {
 	f := finding{
 		causeObserved: true,
 		reason:        fmt.Sprintf("nothing listens at port %d/%s %s", port, e.steps.Protocol, where),
-		advice:        []string{"read the pod's log; with a readinessProbe, it gets no connections until its program listens"},
+		advice: []string{
+			"read the pod's log; with a readinessProbe, it gets no connections until its program listens",
+		},
 	}
 	if slices.ContainsFunc(e.backends, func(o backend) bool { return o.Outcome.isSuccess() }) {
 		f.advice = append([]string{e.portAdvice(b, "the port of the program")}, f.advice...)
@@ -441,15 +444,15 @@ func (e *evaluator) diagnoseUnreachable(broken []backend) finding {
 
 	node := broken[0].Node
 	switch {
-	// The backend is on no known node.
+	// A failing backend is on no known node, so it may be outside the cluster.
 	case failing[""]:
 		return finding{
 			reason: "the machine is down, or a filter on the way drops the packets",
 			advice: []string{"check the address and the firewalls on the way" +
 				e.textIfPoliciesMayBlock(", and the egress NetworkPolicies of the client")},
 		}
-	// The pod network is not the suspect if the failing node is otherwise reachable, or if the client is on that node or
-	// on none.
+	// The network between the nodes is not to blame if other backends on the failing node answer, if the client is on the
+	// failing node itself, or if the client is outside the cluster.
 	case !e.policiesMayBlock() && (nodeHasBoth || failing[clientNode] || clientNode == ""):
 		return finding{
 			reason: "no NetworkPolicy blocks it, so a firewall probably drops the packets",

@@ -23,13 +23,12 @@ type backend struct {
 
 // evaluator compares a probe's observations with the calculated result, and corrects the result.
 type evaluator struct {
-	result   *explain.Result
-	steps    Steps
-	observed Observations
-	backends []backend
-	// number of backends that were not probed directly
+	result               *explain.Result
+	steps                Steps
+	observed             Observations
+	backends             []backend
 	untriedBackends      int
-	alternateNodePortTry Observation // connection to Target.AlternateNodePort; empty if not attempted
+	alternateNodePortTry Observation // empty unless Target.AlternateNodePort was tried
 }
 
 // finding is the probe's conclusion about a connection. Its verdict is empty if the observations are inconclusive.
@@ -39,7 +38,7 @@ type finding struct {
 	cause         string // defaults to reason
 	fault         explain.Fault
 	advice        []string
-	causeObserved bool // the cause was observed, not guessed
+	causeObserved bool // false if the cause is only a guess
 	portClosed    bool // the sockets show that nothing listens at the address and port of the backend
 	wrongBindAddr bool // the application listens on the right port but the wrong address
 }
@@ -62,14 +61,14 @@ func (e *evaluator) resolvedToUnexpectedAddr() bool {
 	if !a.IsValid() || a == e.steps.Addr {
 		return false
 	}
-	if e.result.HTTP != nil && !e.steps.Addr.IsValid() { // no address was calculated for the proxy
+	if e.result.HTTP != nil && !e.steps.Addr.IsValid() { // the proxy's address is unknown, so any address may be right
 		return false
 	}
 	return !slices.ContainsFunc(e.result.Backends, func(c explain.Backend) bool { return c.Addr.Addr() == a })
 }
 
-// clusterNameResolvedWrongly reports whether the name should have resolved to a Service or a pod, but resolved to something else.
-// External names do not count, because they often resolve differently for each client.
+// clusterNameResolvedWrongly reports whether the name should have resolved to a Service or a pod, but resolved to
+// something else. External names do not count, because they often resolve differently for each client.
 func (e *evaluator) clusterNameResolvedWrongly() bool {
 	isPod := func(c explain.Backend) bool { return c.Pod != "" }
 	return e.resolvedToUnexpectedAddr() && (e.result.Kind != "" || slices.ContainsFunc(e.result.Backends, isPod))
@@ -86,15 +85,15 @@ func (e *evaluator) firstFailedTry() (first Observation, failed int) {
 	return first, failed
 }
 
-// isBadGatewayStatus reports whether the HTTP status means that a proxy got no response from its backend. Applications send
-// 503 too, so it counts only behind a known proxy or sidecar.
+// isBadGatewayStatus reports whether the HTTP status means that a proxy got no response from its backend. Applications
+// send 503 too, so it counts only behind a known proxy or sidecar.
 func (e *evaluator) isBadGatewayStatus() bool {
 	status := e.observed.Status
 	return status == 502 || status == 504 || (status == 503 && (e.result.HTTP != nil || e.observed.Sidecar != ""))
 }
 
-// readBackendSockets reads the listening sockets of a few pods that refused the connection. Backends that were not
-// probed directly are read too if the target address refused and the calculation does not explain why.
+// readBackendSockets finds out on which ports a few of the refusing backend pods really listen. If the Service's
+// address refused unexpectedly, it also inspects backends that were not probed directly.
 func (e *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 	first, _ := e.firstFailedTry()
 	addrRefused := first.Outcome == Refused && e.result.HTTP == nil
@@ -112,7 +111,7 @@ func (e *evaluator) readBackendSockets(ctx context.Context, p Prober) {
 		tables, err := p.Sockets(ctx, b.Pod, e.steps.Protocol)
 		b.socketsErr = err
 		if err != nil {
-			return // the next pod would most likely take as long to fail
+			return // the other pods would probably fail too, each after a long wait
 		}
 		b.sockets = parseListeners(tables, e.steps.Protocol)
 	}
@@ -137,14 +136,14 @@ func (e *evaluator) updateResult() {
 
 	calculated := r.Verdict
 	diagnosis := model.Finding{Code: f.code(), Text: f.cause, Fix: cmp.Or(f.advice...)}
-	// Decide whether the probe overrules the calculation.
 	switch {
 	// The probe is inconclusive.
 	case f.verdict == "":
 		return
-	case f.verdict == calculated && calculated != explain.Delivered && !e.clusterNameResolvedWrongly() && !e.disprovesDNSOutage():
-		return // the calculation knows more about the cause
-	case f.verdict != calculated && r.DependsOnEntryNode(): // both may be right
+	case f.verdict == calculated && calculated != explain.Delivered && !e.clusterNameResolvedWrongly() &&
+		!e.disprovesDNSOutage():
+		return // both agree on the failure; keep the calculation's more detailed cause
+	case f.verdict != calculated && r.DependsOnEntryNode(): // the probe may have entered at another node
 		r.Notes = append(r.Notes, fmt.Sprintf("the router may have chosen another node than %s, at which the "+
 			"connection is %s", r.Node, strings.TrimSuffix(string(calculated)+": "+r.Reason, ": ")))
 		r.Verdict = f.verdict
@@ -165,7 +164,8 @@ func (e *evaluator) updateResult() {
 	r.Fault = f.fault
 	switch {
 	case f.verdict == explain.Delivered && calculated == explain.Delivered:
-		// Both say delivered. Keep an earlier doubt unless the probe reached every backend and saw no HTTP error.
+		// Probe and calculation agree that the connection works. Drop an earlier doubt only if the probe reached every
+		// backend and saw no HTTP error.
 		unproven := func(b backend) bool { return !b.Outcome.isSuccess() }
 		r.Reason = f.reason
 		if e.observed.Status >= 400 || e.untriedBackends > 0 || slices.ContainsFunc(e.backends, unproven) {
@@ -173,7 +173,8 @@ func (e *evaluator) updateResult() {
 		} else if doubt != "" {
 			r.Advice = nil
 		}
-	case doubt != "" && !f.causeObserved && !slices.Equal(r.Advice, f.advice): // the doubt may be the cause
+	// The calculation had a suspicion, which may be the cause of what the probe saw.
+	case doubt != "" && !f.causeObserved && !slices.Equal(r.Advice, f.advice):
 		r.Reason = f.reason + "; " + doubt
 		r.Advice = slices.Concat(r.Advice, f.advice)
 		r.Fix = cmp.Or(r.Fix, diagnosis.Fix)
@@ -185,18 +186,19 @@ func (e *evaluator) updateResult() {
 		// The probe found a failure that the calculation did not foresee, or it knows the cause better.
 		r.Reason = f.reason
 		r.Advice = f.advice
-		// Unless the bind address is at fault, the selector may be meant for other pods. Sockets cannot show that.
+		// The Service may select the wrong pods, which the probe cannot see, so keep the calculated advice about that. It
+		// does not apply if the application merely binds to the wrong address.
 		if !f.wrongBindAddr {
 			r.Advice = slices.Concat(r.AdviceFromOtherPods, f.advice)
 		}
 		previous := r.Diagnosis()
 		r.SetDiagnosis(diagnosis.Fixf("%s", cmp.Or(r.Advice...)))
-		// A broken Gateway may have no address, and therefore no DNS record.
+		// The missing DNS record may be only a symptom: a broken Gateway gets no address. Keep the calculated cause.
 		if f.verdict == explain.NoSuchName && calculated == explain.Refused && r.Gateway != nil && previous.Text != "" {
 			r.Cause = previous.Text + "; also, " + f.reason
 			r.Fix = cmp.Or(previous.Fix, r.Fix)
 		}
-	default: // the cause is the same; some networks reject packets where others drop them
+	default: // refused instead of dropped, or the reverse: same cause, but networks differ in how they block
 		r.Probe.CalculatedReason = ""
 	}
 }
@@ -223,7 +225,7 @@ func (e *evaluator) overallFinding() finding {
 		if e.result.HTTP == nil || f.verdict == explain.Delivered {
 			f.advice = []string{"check the client's /etc/hosts and search path, the Corefile, and DNS caches on the node"}
 		}
-	// The name resolves against expectation, and the connections prove nothing more.
+	// The name resolved although the calculation said that it would not, and the connections were inconclusive.
 	case e.result.Verdict == explain.NoSuchName && f.verdict == "":
 		return finding{verdict: explain.Delivered, reason: "the name resolves to " + joinTruncated(e.observed.Addrs)}
 	}
@@ -237,7 +239,8 @@ func (e *evaluator) connectionFinding() finding {
 	someWork := slices.ContainsFunc(e.observed.Tries, works)
 	broken, tried := e.brokenBackends()
 	mismatch := e.diagnoseProtocolMismatch()
-	// If the address always works, the backends are fine even though the client cannot reach any of them directly.
+	// Ignore failed direct connections if all of them failed while the Service's address always worked. The client then
+	// simply has no direct path to the backends.
 	onlyDirectFails := len(broken) == tried && someWork && failed == 0
 
 	switch {
@@ -254,7 +257,8 @@ func (e *evaluator) connectionFinding() finding {
 	case failed > 0:
 		return e.diagnoseAddressFailure(first, failed)
 	}
-	return e.findingWithoutConnectFailure(someWork || (len(e.observed.Tries) == 0 && slices.ContainsFunc(e.observed.Backends, works)))
+	return e.findingWithoutConnectFailure(someWork ||
+		(len(e.observed.Tries) == 0 && slices.ContainsFunc(e.observed.Backends, works)))
 }
 
 // brokenBackends returns the backends that failed or that are not listening on the port. tried is the number of
@@ -278,13 +282,14 @@ func (e *evaluator) brokenBackends() (broken []backend, tried int) {
 	return broken, tried
 }
 
-// lacksClientCertificate reports whether the request got no response from a listener that requires a client certificate.
+// lacksClientCertificate reports whether the request got no response from a listener that requires a client
+// certificate.
 func (e *evaluator) lacksClientCertificate() bool {
 	return e.result.Gateway != nil && e.result.Gateway.ClientCertificate && e.observed.HTTP.Outcome == NoAnswer
 }
 
-// findingWithoutConnectFailure returns the finding for a probe in which no connection failed. The HTTP response may still turn it
-// into a failure. connected says whether any connection is known to have succeeded.
+// findingWithoutConnectFailure returns the finding for a probe in which no connection attempt failed. The HTTP response
+// may still be a failure. connected is true if at least one connection succeeded.
 func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
 	status := e.observed.Status
 	f := finding{verdict: explain.Delivered}
@@ -294,7 +299,7 @@ func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
 	case e.result.Gateway != nil && e.result.Verdict != explain.Delivered && status >= 400:
 		return finding{verdict: explain.Refused}
 	case e.result.Gateway != nil && e.result.Verdict != explain.Delivered && e.steps.URL == nil:
-		return finding{} // a proxy accepts a connection before it closes it
+		return finding{} // inconclusive: a proxy accepts even a connection that it then closes
 	case status == 403 && e.result.Target.Forbidden.Text != "":
 		d := e.result.Target.Forbidden
 		return finding{
@@ -319,7 +324,7 @@ func (e *evaluator) findingWithoutConnectFailure(connected bool) finding {
 			reason:  fmt.Sprintf("%s accepts the connection, but gives no HTTP answer", e.targetAddr()),
 			advice:  []string{"check that the port speaks " + e.steps.URL.Scheme + ", and read the log of the program"},
 		}
-		if detail := e.observed.HTTP.Detail; detail != "" { // the client gets an error at once
+		if detail := e.observed.HTTP.Detail; detail != "" { // a specific error, unlike a timeout, reaches the client at once
 			f.verdict = explain.Refused
 			f.reason += ": " + detail
 		}
@@ -364,12 +369,11 @@ func (e *evaluator) buildProbeSteps() (steps []explain.ProbeStep) {
 	o := observed.Name
 	if e.steps.Name != "" {
 		o.Detail = strings.TrimSpace(joinTruncated(observed.Addrs) + " " + o.Detail)
-		// The lookup contradicts the calculation if it succeeds although NoSuchName was calculated, or the reverse.
 		contradicts := o.Outcome != Unknown && o.Outcome.isSuccess() == (r.Verdict == explain.NoSuchName)
 		add("name", e.steps.Name, o, contradicts || e.clusterNameResolvedWrongly())
 	}
 
-	// Show one step for all tries at the address, unless it appears as a backend below.
+	// Show all connections to the target address as one step. If the target is itself a backend, its step comes below.
 	isBackend := func(b backend) bool { return b.Addr == e.targetAddr() && b.Outcome != "" }
 	if len(observed.Tries) > 0 && !slices.ContainsFunc(e.backends, isBackend) {
 		first, failed := e.firstFailedTry()

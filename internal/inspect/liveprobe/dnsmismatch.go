@@ -28,8 +28,8 @@ func (e *evaluator) explainResolvedAddr(explainer Explainer) (explain.Result, bo
 	return next, e.result.HTTP == nil && (e.result.Protocol == "tcp" || next.Protocol == e.result.Protocol)
 }
 
-// replaceResult replaces e.result with next. It is used when the name resolved to an unexpected Service, and next is the
-// result of probing that Service by its address. The DNS and HTTP steps need the name, so they are taken from e.
+// replaceResult handles a name that resolved to an unexpected Service. It replaces e.result with next, the result of
+// probing that Service by address, and copies over the DNS and HTTP steps of the original probe.
 func (e *evaluator) replaceResult(next explain.Result) {
 	r := e.result
 	steps := e.buildProbeSteps()
@@ -48,7 +48,7 @@ func (e *evaluator) replaceResult(next explain.Result) {
 		}
 	}
 
-	// Show that the name differs from the calculation, and keep the destination that the user asked for.
+	// Mark the DNS step as unexpected, and keep showing the destination that the user asked for.
 	next.Probe.Steps[0].Differs = true
 	next.Probe.CalculatedVerdict = r.Verdict
 	next.Probe.CalculatedReason = r.Reason

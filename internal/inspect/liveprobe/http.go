@@ -26,8 +26,8 @@ type HTTPResponse struct {
 	Location    string       `json:"Location"`    // redirect target
 	Cookies     []string     `json:"Cookies"`     // the values of Set-Cookie
 	Certificate *Certificate `json:"Certificate"` // nil if none was seen
-	// ServerProtocol is the protocol that the server speaks; behind a proxy, the protocol of Steps.ProxyBackend. It is
-	// empty if the probe did not need to detect it or could not.
+	// ServerProtocol is the protocol that the server was found to speak, or "" if it was not detected. If the request went
+	// through a proxy, it describes the proxy's backend.
 	ServerProtocol explain.AppProtocol `json:"Expects"`
 	// RejectsHost is true if the error page complains about the Host header.
 	RejectsHost bool `json:"RejectsHost"`
@@ -70,7 +70,7 @@ func (p LocalProber) sendHTTPRequest(
 		if err == nil {
 			resp.Certificate = describeCertificate(tlsConn.ConnectionState().PeerCertificates[0], s.URL.Hostname())
 		} else {
-			// A failed handshake may reveal another protocol. A server that does speak TLS is no mismatch.
+			// A failed handshake may show that the server speaks another protocol. Record only protocols other than TLS.
 			resp.ServerProtocol = protocolFromHandshake(err)
 			if resp.ServerProtocol == explain.TLS {
 				resp.ServerProtocol = ""
@@ -106,7 +106,6 @@ func (p LocalProber) sendHTTPRequest(
 		return 0, o, resp
 	}
 
-	// Read the headers, up to the empty line.
 	for err == nil && strings.TrimSpace(line) != "" {
 		line, err = reader.ReadString('\n')
 		resp.ParseHeader(line)
@@ -215,9 +214,9 @@ func StripControlChars(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
-// detectProtocol sets observed.ServerProtocol if the request may have failed because of a protocol mismatch. It starts
-// a TLS handshake, which servers without TLS answer with an error in their own protocol. If that is inconclusive, it
-// tries HTTP/2 without TLS.
+// detectProtocol finds out which protocol the server speaks, if the request may have failed because of a mismatch, and
+// sets observed.ServerProtocol. It first starts a TLS handshake, because a server without TLS replies with an error in
+// its own protocol. Then it tries HTTP/2 without TLS.
 func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Observations) {
 	to := netip.AddrPortFrom(observed.Addr, s.Port)
 	unanswered := observed.HTTP.Outcome == NoAnswer
@@ -226,16 +225,16 @@ func (p LocalProber) detectProtocol(ctx context.Context, s Steps, observed *Obse
 	case observed.ServerProtocol != "" || s.ViaProxy:
 		return
 	case hasProxyBackend && slices.Contains([]int{400, 502, 503}, observed.Status):
-		// The proxy may have failed to talk to its backend, so test the backend. p is a copy, so Dial may be replaced.
+		// The proxy may speak the wrong protocol to its backend, so test the backend, if possible from its own pod.
 		to = s.ProxyBackend
 		if p.DialInPod != nil && s.ProxyBackendPod != "" {
 			p.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 				return p.DialInPod(ctx, s.ProxyBackendPod, network, address)
 			}
-		} else if !slices.Contains(s.Backends, to) { // the client is outside the cluster
+		} else if !slices.Contains(s.Backends, to) { // a client outside the cluster must not dial pod IPs
 			return
 		}
-	// Without a proxy, only a plain request that got no answer or status 400 suggests a mismatch.
+	// Otherwise suspect a mismatch only if a direct request without TLS got no answer or status 400.
 	case hasProxyBackend || (!unanswered && observed.Status != http.StatusBadRequest) || s.UsesTLS():
 		return
 	}
@@ -281,7 +280,7 @@ func protocolFromHandshake(err error) explain.AppProtocol {
 	// A TLS alert also proves that the server speaks TLS.
 	case err == nil, errors.As(err, &alert) && alert.Op == "remote error":
 		return explain.TLS
-	case notTLS && (string(header[:]) == "HTTP/" || header[0] == '<'): // Python sends HTML without a status line
+	case notTLS && (string(header[:]) == "HTTP/" || header[0] == '<'): // Python's server omits the status line
 		return explain.PlainHTTP
 	case notTLS && header[0] == 0 && header[3] == http2SettingsFrameType:
 		return explain.H2C

@@ -38,7 +38,7 @@ const (
 	ConnectTimeout      = 4 * time.Second // long enough for the second retransmission of a SYN
 	HTTPTimeout         = 10 * time.Second
 	maxProbedBackends   = 16
-	triesIfLoadBalanced = 4 // connections to an address with several backends
+	triesIfLoadBalanced = 4 // so that connections reach different backends
 	maxInspectedPods    = 2 // pods whose sockets are read
 )
 
@@ -51,20 +51,20 @@ type Prober interface {
 
 // Steps describes the lookups, connections and requests of one probe.
 type Steps struct {
-	Name     string           `json:"Name"`     // to resolve first; may be empty
-	Addr     netip.Addr       `json:"Addr"`     // as calculated; may be invalid
-	IPv6     bool             `json:"IPv6"`     // the client prefers this family
-	Port     uint16           `json:"Port"`     // 0: only the name and the backends are tried
+	Name     string           `json:"Name"`     // the DNS name to resolve first; may be empty
+	Addr     netip.Addr       `json:"Addr"`     // the address that explain expects; may be invalid
+	IPv6     bool             `json:"IPv6"`     // prefer an IPv6 address if Name has both families
+	Port     uint16           `json:"Port"`     // if 0, only Name is resolved and Backends are tried
 	Protocol string           `json:"Protocol"` // tcp or udp
 	Tries    int              `json:"Tries"`    // number of connections to the address
 	Backends []netip.AddrPort `json:"Backends"`
-	URL      *url.URL         `json:"URL"`     // to request once at the address; may be nil
+	URL      *url.URL         `json:"URL"`     // if set, one HTTP request is sent for it
 	Cookies  []string         `json:"Cookies"` // NAME=VALUE pairs set by earlier redirects
 	// H2C is true if the port is declared as HTTP/2 without TLS, so it need not answer an HTTP/1 request.
 	H2C      bool `json:"H2C"`
 	ViaProxy bool `json:"ViaProxy"` // Addr is an HTTP proxy through which URL is requested
-	// ProxyBackend is a backend of the proxy that receives the request. If the request fails, the probe detects this
-	// backend's protocol.
+	// ProxyBackend is a backend behind the Ingress or Gateway proxy. If the request fails, the probe finds out which
+	// protocol this backend speaks.
 	ProxyBackend    netip.AddrPort `json:"Behind"`
 	ProxyBackendPod string         `json:"BehindPod"`
 }
@@ -135,11 +135,12 @@ type Observations struct {
 // Explainer calculates the result for the same client and a different destination.
 type Explainer func(to string) (explain.Result, error)
 
-// Probe opens the connection that r explains, and corrects r with the outcome. After an error, r keeps its verdict.
+// Probe opens a real connection to verify r, and corrects r with the outcome. After an error, r keeps its verdict.
 func Probe(ctx context.Context, r *explain.Result, p Prober, explainer Explainer) error {
 	defer r.Finalize()
 
-	// Probe the TCP connection first, then TLS and HTTP. A calculated TLS or HTTP fault is set aside until the end.
+	// Judge the TCP connection first. Any TLS or HTTP fault that was calculated is removed now, and merged back at the
+	// end.
 	calculated := *r
 	clearCalculatedFault(r)
 	observed, err := probeFirstConnection(ctx, r, p, explainer)
@@ -163,7 +164,8 @@ func probeFirstConnection(
 	ctx context.Context, r *explain.Result, p Prober, explainer Explainer,
 ) (*Observations, error) {
 	eval, err := runSteps(ctx, r, p, nil)
-	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") { // the verdict says why
+	// Having nothing to connect to is not an error if r already explains why the connection fails.
+	if errors.Is(err, errNothingToTry) && (r.Verdict != explain.Delivered || r.Fault != "") {
 		r.NotChecked.Add(model.Unchecked.Findingf("the real connection: %v", err))
 		return nil, nil
 	}
@@ -195,11 +197,11 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 
 	steps.Cookies = cookies
 	observed, err := p.Run(ctx, steps)
-	if err = cmp.Or(ctx.Err(), err); err != nil { // a cancelled connection looks like a failed one
+	if err = cmp.Or(ctx.Err(), err); err != nil { // do not mistake a cancellation for a failed connection
 		return nil, err
 	}
 
-	if observed.HTTP.Outcome.isFailure() { // the request uses its own connection, perhaps to another backend
+	if observed.HTTP.Outcome.isFailure() { // the request had its own connection, so count that as a failed try too
 		observed.Tries = append(observed.Tries, observed.HTTP)
 	}
 	// A port that is declared as HTTP/2, and speaks it, need not answer the probe's HTTP/1 request.
@@ -216,8 +218,8 @@ func runSteps(ctx context.Context, r *explain.Result, p Prober, cookies []string
 		}
 	}
 
-	// If a NodePort times out on a node without a backend, try a node with one. That tells a firewall from a node that
-	// does not forward.
+	// If a NodePort times out on a node without a backend, try a node that has one. If that works, the first node fails to
+	// forward; if not, a firewall probably blocks the port.
 	if first, _ := eval.firstFailedTry(); first.Outcome == TimedOut && r.Target.AlternateNodePort.IsValid() {
 		nodePort := r.Target.AlternateNodePort
 		other, err := p.Run(ctx, Steps{Addr: nodePort.Addr(), Port: nodePort.Port(), Protocol: steps.Protocol, Tries: 1})
@@ -263,7 +265,7 @@ func planSteps(r *explain.Result) (s Steps, backends []explain.Backend, untried 
 	s.Port = uint16(port)
 	s.URL = r.Target.URL
 	s.H2C = r.Target.H2C
-	if !hostNamePattern.MatchString(s.Name) { // a command could mistake it for an option
+	if !hostNamePattern.MatchString(s.Name) { // a name such as "-x" would be read as a command-line option
 		return s, nil, 0, fmt.Errorf("%q is not a valid host name", s.Name)
 	}
 	// The query names a Gateway, so connect to its address instead of resolving the name.
@@ -283,9 +285,9 @@ func planSteps(r *explain.Result) (s Steps, backends []explain.Backend, untried 
 	candidates = slices.DeleteFunc(slices.Clone(candidates), func(b explain.Backend) bool { return b.Addr.Port() == 0 })
 	s.Port = cmp.Or(r.Addr.Port(), s.Port)
 	if s.Port == 0 && len(candidates) > 0 {
-		s.Port = candidates[0].Addr.Port() // headless Service
+		s.Port = candidates[0].Addr.Port() // a headless Service: use the port of its pods
 	}
-	if s.URL != nil && !s.Addr.IsValid() { // no address is calculated for a third-party Ingress controller
+	if s.URL != nil && !s.Addr.IsValid() { // the address of a third-party Ingress controller is unknown
 		s.Addr, _ = netip.ParseAddr(s.URL.Hostname())
 	}
 
@@ -295,8 +297,8 @@ func planSteps(r *explain.Result) (s Steps, backends []explain.Backend, untried 
 		s.ProxyBackendPod = backends[0].Pod
 	}
 
-	// Outside the cluster, pod IPs may belong to unrelated machines, so they are tried only if there is no other address
-	// or name, as for a headless Service.
+	// From the LAN, a pod IP may lead to an unrelated machine. So probe the backends directly only if there is no other
+	// address or name to try, as for a headless Service.
 	if r.From.Kind == "lan" && (s.Addr.IsValid() || s.Name != "") {
 		return s, backends, len(candidates), nil
 	}
@@ -318,7 +320,7 @@ func sampleBackends(backends []explain.Backend, clientNode string) []explain.Bac
 		return backends
 	}
 
-	// A backend's rank is its position among those of its node. The client's node starts one ahead, at -1.
+	// Pick the backends in rounds, one from each node per round. The client's node starts in round -1, so it comes first.
 	roundByAddr := map[netip.AddrPort]int{}
 	nextRoundByNode := map[string]int{clientNode: -1}
 	for _, c := range backends {
@@ -326,12 +328,14 @@ func sampleBackends(backends []explain.Backend, clientNode string) []explain.Bac
 		nextRoundByNode[c.Node]++
 	}
 
-	slices.SortStableFunc(backends, func(a, b explain.Backend) int { return cmp.Compare(roundByAddr[a.Addr], roundByAddr[b.Addr]) })
+	slices.SortStableFunc(backends, func(a, b explain.Backend) int {
+		return cmp.Compare(roundByAddr[a.Addr], roundByAddr[b.Addr])
+	})
 	return backends[:maxProbedBackends]
 }
 
-// ChooseAddr returns the address to connect to: the calculated one, unless the name resolved only to others. Among
-// those, it prefers the client's IP family.
+// ChooseAddr returns the address to connect to. That is s.Addr, unless the name resolved only to other addresses. Then
+// it is the first of those, preferably in the client's IP family.
 func (s Steps) ChooseAddr(resolved []netip.Addr) netip.Addr {
 	if len(resolved) == 0 || slices.Contains(resolved, s.Addr) {
 		return s.Addr

@@ -86,7 +86,7 @@ func (p LocalProber) tryConnect(ctx context.Context, protocol string, to netip.A
 	}
 
 	// UDP needs a payload. DNS servers answer this query, and other applications discard it.
-	_ = c.SetDeadline(time.Now().Add(ConnectTimeout)) // if this fails, so does the write
+	_ = c.SetDeadline(time.Now().Add(ConnectTimeout)) // an error here makes the write fail too
 	query := new(dns.Msg).SetQuestion("localhost.", dns.TypeA)
 	err = (&dns.Conn{Conn: c}).WriteMsg(query)
 	if err == nil {

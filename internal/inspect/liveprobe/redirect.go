@@ -17,8 +17,8 @@ import (
 	"minato/internal/text/redact"
 )
 
-// followRedirects follows HTTP redirects within the cluster and updates r. ended is true if the probe found a loop, or
-// reached the final response and saw every certificate along the way.
+// followRedirects follows HTTP redirects within the cluster and updates r. ended is true if the outcome is conclusive:
+// the redirects loop, or the probe reached the final response and saw all certificates on the way.
 func (f requestFollower) followRedirects(
 	ctx context.Context, r *explain.Result, observed Observations,
 ) (ended bool, err error) {
@@ -32,7 +32,7 @@ func (f requestFollower) followRedirects(
 		firstAddr:       netip.AddrPortFrom(observed.Addr, cmp.Or(r.Addr.Port(), explain.ParsePort(target.Port))),
 	}
 
-	// If the first request had no name, the map above has its observations under "". Reset that entry.
+	// A first request to a bare IP was cached under the name "" above. It was no DNS lookup, so clear that entry.
 	p.lookupsByName[""] = Observations{}
 	jar, _ := cookiejar.New(nil) // never fails
 	chain := []string{cmp.Or(explain.ResolveRedirect(target.URL, target.URL.String()), target.URL).String()}
@@ -61,11 +61,11 @@ func (f requestFollower) followRedirects(
 		}
 
 		visited[visit] = true
-		// Probe the redirect's target. Unless it can be calculated, it counts as outside the cluster.
+		// Probe the redirect's target. A target that explain cannot calculate is treated as outside the cluster.
 		var next explain.Result
 		err := errOutsideCluster
 
-		// Skip unknown hosts: even calculating a result would send a DNS query upstream.
+		// Skip hosts that the cluster does not know, because merely explaining them would send a DNS query upstream.
 		if host := to.Hostname(); host == p.firstHost || (target.IsKnownHost != nil && target.IsKnownHost(host)) {
 			if calculated, explainErr := f.explainer(last.Target.RedirectDestination(to)); explainErr == nil {
 				next = calculated
@@ -108,7 +108,8 @@ func (f requestFollower) followRedirects(
 	return observed.Status != 0 && !missedCertificate, nil
 }
 
-// exchangeCookies stores the cookies set by the URL from, and returns the cookies to send to the URL to, as NAME=VALUE.
+// exchangeCookies stores the Set-Cookie values of one response in jar, and returns the cookies for the next request, as
+// NAME=VALUE. from and to are the URLs before and after the redirect.
 func exchangeCookies(jar http.CookieJar, from *url.URL, set []string, to *url.URL) (send []string) {
 	jar.SetCookies(from, parseCookies(set))
 	for _, c := range jar.Cookies(to) {
@@ -147,8 +148,8 @@ func probeRedirectTarget(
 	return eval.observed, nil
 }
 
-// diagnoseRedirectToContainerPort corrects the diagnosis of next if the backend of r redirected the client to its own container
-// port.
+// diagnoseRedirectToContainerPort detects a backend that redirects to its own container port, which clients cannot
+// reach. r is the request that was redirected, and next is the failed request whose diagnosis is corrected.
 func diagnoseRedirectToContainerPort(r explain.Result, next *explain.Result) {
 	from := r.Target.URL
 	to := next.Target.URL
@@ -168,8 +169,8 @@ func diagnoseRedirectToContainerPort(r explain.Result, next *explain.Result) {
 	}
 }
 
-// diagnoseRedirectLoop explains an endless chain of redirects. r is the request that received the last redirect, which
-// points at the URL to.
+// diagnoseRedirectLoop explains an endless chain of redirects. r is the last request, and to is the URL that it was
+// redirected to.
 func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, chain []string) model.Finding {
 	from := r.Target.URL
 	hop := r.Target.LastHop
@@ -223,7 +224,6 @@ func diagnoseRedirectLoop(r explain.Result, observed Observations, to *url.URL, 
 		}
 	}
 
-	// No known cause fits, so only describe the loop.
 	d := model.Finding{
 		Text: "the backend redirects to a new URL each time, at last to " + short,
 		Fix:  "give the program the URL that its clients use: its scheme, its host and its base path",

@@ -26,10 +26,10 @@ func clearCalculatedFault(r *explain.Result) {
 	}
 }
 
-// mergeCalculatedFault merges a calculated TLS or HTTP fault with the probed result r. conclusive is true if the probe would
-// have seen the fault.
+// mergeCalculatedFault decides whether a calculated TLS or HTTP fault still holds after the probe, and updates the
+// probed result r. conclusive is true if the probe got far enough to see such a fault.
 func mergeCalculatedFault(r *explain.Result, calculated explain.Result, conclusive bool) {
-	// An HTTP error response is how a protocol mismatch shows, so it confirms the calculation.
+	// A protocol mismatch shows up as an HTTP error response, so such a response confirms a calculated mismatch.
 	confirmsMismatch := func() bool {
 		return r.Fault == "" && calculated.Fault == explain.FaultProtocol && r.Verdict == explain.Refused &&
 			r.Probe.HasHTTPStatus()
@@ -40,8 +40,8 @@ func mergeCalculatedFault(r *explain.Result, calculated explain.Result, conclusi
 		r.Notef("the calculation also says: %s", calculated.Reason)
 	case r.Fails() && r.Fault == explain.FaultRedirect && !slices.Equal(r.Redirects, calculated.Redirects):
 		// The real redirects differ from the calculated ones, so keep the probe's result.
-	// The probe confirms the fault or cannot rule it out. Use the calculation, which knows the object to change.
 	case r.Fails() || !conclusive:
+		// The probe confirms the fault, or cannot rule it out. Use the calculated diagnosis, which names the faulty object.
 		r.Verdict = calculated.Verdict
 		r.Reason = calculated.Reason
 		r.Doubt = ""
@@ -76,14 +76,14 @@ func (e *evaluator) diagnoseProtocolMismatch() (f finding) {
 	case expects == "" || e.steps.URL == nil:
 		return f
 	case e.result.HTTP == nil || (e.observed.Status == 0 && hop.Sender != explain.SenderPassthrough):
-		// No proxy has passed the request on, so the protocol in question is the client's own.
+		// The request got no further than the first server, so compare that server with the client's own protocol.
 		hop = explain.Hop{Protocol: explain.URLProtocol(e.steps.URL)}
 	case !e.steps.ProxyBackend.IsValid():
 	default:
 		place = "the backend " + e.steps.ProxyBackend.String()
 	}
 
-	// The proxy's protocol is unknown, but status 400 from a TLS backend shows that it is plain HTTP.
+	// It is unknown what the proxy sends, but a TLS backend that answers with status 400 has received plain HTTP.
 	if hop.Protocol == "" && expects == explain.TLS && e.observed.Status == http.StatusBadRequest {
 		return finding{
 			verdict:       explain.Refused,
@@ -140,14 +140,15 @@ func (c *Certificate) rejectionReason(host string) (d model.Finding) {
 	return d
 }
 
-// requestFollower continues after the first request as a real client would: it follows redirects and uses its HTTP proxy.
+// requestFollower does what a real client does after its first request: it follows redirects, and it uses the HTTP
+// proxy from the client's environment.
 type requestFollower struct {
 	Prober
 	explainer Explainer
 }
 
-// probeTLSAndHTTP checks redirects, the certificate and the client's HTTP proxy. It reports whether the probe saw enough
-// to rule out the calculated fault.
+// probeTLSAndHTTP checks redirects, the certificate and the client's HTTP proxy. It reports whether the probe saw
+// enough to rule out the calculated fault.
 func (f requestFollower) probeTLSAndHTTP(
 	ctx context.Context, r *explain.Result, observed Observations, fault explain.Fault,
 ) (bool, error) {
@@ -165,7 +166,7 @@ func (f requestFollower) probeTLSAndHTTP(
 		err = f.probeViaHTTPProxy(ctx, r, observed)
 	}
 
-	// Each kind of fault needs its own evidence to be ruled out. Any other fault yields false.
+	// Look up whether the probe has the evidence that rules out this kind of fault. Unlisted kinds are never ruled out.
 	return map[explain.Fault]bool{
 		explain.FaultCertificate: observed.Certificate != nil,
 		explain.FaultRedirect:    ended,
@@ -173,8 +174,8 @@ func (f requestFollower) probeTLSAndHTTP(
 	}[fault], err
 }
 
-// checkCertificate marks the request as failed if its certificate is invalid. An existing failure takes precedence,
-// because it also affects clients that skip verification.
+// checkCertificate marks the request as failed if the server's certificate is invalid. If the request has already
+// failed for another reason, that reason is kept, because it also affects clients that skip verification.
 func checkCertificate(r *explain.Result, c *Certificate) {
 	host := r.Target.URL.Hostname()
 	if _, err := netip.ParseAddr(host); err != nil && r.Target.Name == "" {
@@ -215,7 +216,7 @@ func (f requestFollower) probeViaHTTPProxy(ctx context.Context, r *explain.Resul
 		s.Addr = a
 	}
 
-	// The probe can use only a plain HTTP proxy with a valid name. Any other leaves a doubt.
+	// The probe supports only http:// proxies with a valid host name. For any other, only warn that the proxy is used.
 	if proxy.Scheme != "http" || !hostNamePattern.MatchString(s.Name) {
 		r.AddDoubt(diagnosis)
 		return nil

@@ -31,7 +31,7 @@ func parseListeners(tables, protocol string) []netip.AddrPort {
 
 		host, hexPort, _ := strings.Cut(fields[1], ":")
 		raw, _ := hex.DecodeString(host)
-		for word := range slices.Chunk(raw, 4) { // the words are in host byte order, assumed to be little-endian
+		for word := range slices.Chunk(raw, 4) { // the kernel prints 32-bit words in host order; assume little-endian
 			slices.Reverse(word)
 		}
 		a, ok := netip.AddrFromSlice(raw)

@@ -11,10 +11,9 @@ import (
 	"minato/internal/text/plural"
 )
 
-// updateUnchecked updates the list of things that remain unchecked after the probe. An observed verdict clears the
-// calculation's unknowns, because the packets passed through everything that it could not see. The exceptions are a
-// service mesh, which accepts connections on a backend's behalf, and the client's HTTP proxy, which this connection did
-// not use.
+// updateUnchecked revises the result's list of things that were not checked. If the probe reached a verdict, its
+// packets passed everything that the calculation could not see, so most entries are removed. It then adds what the
+// probe itself could not find out.
 func (e *evaluator) updateUnchecked(f finding) {
 	r := e.result
 	observed := e.observed
@@ -23,18 +22,18 @@ func (e *evaluator) updateUnchecked(f finding) {
 	failed := f.verdict != "" && f.verdict != explain.Delivered
 	if failed || (f.verdict != "" && !unanswered) {
 		r.ClearUnknown()
-		// Keep the possible detours. After a 404, also keep the question of whether the backend knows the path.
+		// Keep the entries about a service mesh or the client's HTTP proxy, which the probe has not tested. After a 404, also
+		// keep the question of whether the backend knows the path.
 		r.NotChecked = slices.DeleteFunc(r.NotChecked, func(f model.Finding) bool {
 			return f.Code != model.UncheckedDetour && (f.Code != model.UncheckedPath || observed.Status != http.StatusNotFound)
 		})
 	}
 
-	// The probe has run, so remove the hints that suggest it.
+	// The probe has run, so remove the hints to use --probe.
 	for i, open := range r.NotChecked {
 		r.NotChecked[i].Text = strings.TrimSuffix(open.Text, explain.ProbeHint)
 	}
 
-	// Add what the probe itself could not find out.
 	var open []string
 	if unanswered {
 		if r.Verdict == explain.Delivered && f.verdict == "" {
