@@ -34,7 +34,7 @@ const (
 // newContainer returns a container that runs argv and satisfies the "restricted" Pod Security level.
 func (p *prober) newContainer(argv []string) corev1.Container {
 	argv = slices.Clone(argv)
-	for i := range argv { // the kubelet expands $(NAME), and turns $$ into $
+	for i := range argv { // escape "$", because the kubelet would expand $(NAME)
 		argv[i] = strings.ReplaceAll(argv[i], "$", "$$")
 	}
 
@@ -55,8 +55,8 @@ func (p *prober) newContainer(argv []string) corev1.Container {
 	}
 }
 
-// newTemporaryPod returns a pod that runs argv on behalf of the client, which is either "any pod" of a namespace or a
-// node.
+// newTemporaryPod returns a pod that runs argv in place of the client. It is used if the client is a node, or an
+// unspecified pod of a namespace.
 func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 	c := p.newContainer(argv)
 	limits := corev1.ResourceList{
@@ -74,7 +74,7 @@ func (p *prober) newTemporaryPod(argv []string) *corev1.Pod {
 		ObjectMeta: metav1.ObjectMeta{
 			Name:      c.Name,
 			Namespace: cmp.Or(p.from.Namespace, p.Namespace, "default"),
-			// With a sidecar, the pod would never complete.
+			// Disable sidecar injection, because a pod with a sidecar would never complete.
 			Labels:      map[string]string{"minato.io/probe": "true", "sidecar.istio.io/inject": "false"},
 			Annotations: map[string]string{"linkerd.io/inject": "disabled"},
 		},
@@ -119,7 +119,8 @@ func (p *prober) runInTemporaryPod(ctx context.Context, pod *corev1.Pod, purpose
 	p.Notify(fmt.Sprintf("will create pod %s/%s (image %s) %s%s, and delete it afterwards; it will %s", pod.Namespace,
 		pod.Name, p.currentImage(), where, cmp.Or(pod.Spec.NodeName, "any node"), purpose))
 
-	// Do not cancel the request: the API server might then create the pod after it has been deleted below.
+	// Let the create request finish even if ctx is canceled. Otherwise it could overtake the delete and leave a pod
+	// behind.
 	createCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
 
@@ -133,7 +134,7 @@ func (p *prober) runInTemporaryPod(ctx context.Context, pod *corev1.Pod, purpose
 		return "", fmt.Errorf("create a pod: %w", err)
 	}
 
-	// After any other error, the pod may exist.
+	// Delete the pod even if Create failed in another way, such as a timeout, because the pod may exist anyway.
 	defer func() {
 		deleteCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 		defer cancel()
@@ -178,8 +179,8 @@ func (p *prober) runInEphemeralContainer(
 	return p.waitForOutput(ctx, pod, c.Name)
 }
 
-// checkPermissions verifies permissions such as "get pods/log" before anything is created. A permission whose access
-// review fails is assumed to be granted; the real request will show.
+// checkPermissions verifies permissions such as "get pods/log" before anything is created. If the access review itself
+// fails, it assumes that the permission is granted.
 func (p *prober) checkPermissions(ctx context.Context, pod *corev1.Pod, permissions ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -220,7 +221,7 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 	state := "its node has not started it"
 	notifyAt := time.Now().Add(requestTimeout)
 	for {
-		// If it takes long, tell the user once.
+		// If the container is slow, tell the user once what it is waiting for.
 		if !notifyAt.IsZero() && time.Now().After(notifyAt) {
 			p.Notify("waiting for container " + container + ": " + state)
 			notifyAt = time.Time{}
@@ -254,8 +255,8 @@ func (p *prober) waitForOutput(ctx context.Context, pod *corev1.Pod, container s
 	return string(log), nil
 }
 
-// hasContainerSucceeded reports whether a container has exited successfully, and returns an error if it never will. While the
-// container is starting or running, it writes a description to state.
+// hasContainerSucceeded reports whether a container has exited successfully, and returns an error if it never will.
+// While the container is starting or running, it writes a description to state.
 func hasContainerSucceeded(pod *corev1.Pod, container string, state *string) (ended bool, err error) {
 	for _, c := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.EphemeralContainerStatuses) {
 		terminated := c.State.Terminated

@@ -33,13 +33,13 @@ const DefaultImage = "busybox:1.37"
 // Config says where and how to probe.
 type Config struct {
 	Kubeconfig, Context string       // empty values select kubectl's defaults
-	Namespace           string       // for pods that probe from a node; empty means "default"
+	Namespace           string       // for the temporary pod if the client is a node; empty means "default"
 	Image               string       // must contain busybox
 	AgentImage          string       // minato-agent's image, which is tried first; may be empty
 	Notify              func(string) // tells the user what will be run or created
 }
 
-// Probe opens the connection that r explains, and corrects r with the outcome. After an error, r keeps its verdict.
+// Probe opens a real connection to verify r, and corrects r with the outcome. After an error, r keeps its verdict.
 func Probe(ctx context.Context, cfg Config, r *explain.Result, explainer liveprobe.Explainer) error {
 	config, err := kube.UserConfig(cfg.Kubeconfig, cfg.Context)
 	if err != nil {
@@ -171,7 +171,7 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 		}
 	}
 
-	// Every table has "local_address" in its header. If none was read, use an ephemeral container.
+	// Every socket table has "local_address" in its header. If cat printed none, use an ephemeral container.
 	if !strings.Contains(tables, "local_address") && ctx.Err() == nil {
 		tables, err = p.readSocketsInEphemeralContainer(ctx, pod, protocol, files)
 		for p.fallBackToBusybox(err) {
@@ -186,7 +186,9 @@ func (p *prober) Sockets(ctx context.Context, name, protocol string) (string, er
 }
 
 // readSocketsInEphemeralContainer reads the socket tables of a protocol from an ephemeral container in pod.
-func (p *prober) readSocketsInEphemeralContainer(ctx context.Context, pod *corev1.Pod, protocol string, files []string) (string, error) {
+func (p *prober) readSocketsInEphemeralContainer(
+	ctx context.Context, pod *corev1.Pod, protocol string, files []string,
+) (string, error) {
 	const purpose = "read these files, because cat could not be run there"
 	if p.AgentImage == "" {
 		argv := []string{"busybox", "sh", "-c", `for file; do head -n 2000 "$file" 2>/dev/null; done; true`, "minato-probe"}

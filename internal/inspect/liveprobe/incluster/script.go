@@ -107,10 +107,11 @@ func parseScriptOutput(s liveprobe.Steps, output string) (observed liveprobe.Obs
 			liveprobe.StripControlChars(output[max(0, len(output)-200):]))
 	}
 	if observed.Name.Outcome == liveprobe.Resolved && observed.Name.Detail != "by /etc/hosts" {
-		observed.Name.Detail = "" // it described an error for an earlier search domain
+		observed.Name.Detail = "" // drop an error that belongs to an earlier search domain
 	}
 
-	// nslookup does not retry over TCP if the answer for a headless Service is too large for UDP.
+	// Do not trust "not found" for a large headless Service: its answer may not fit into UDP, and busybox's nslookup does
+	// not retry over TCP.
 	if observed.Name.Outcome == liveprobe.NotFound && !s.Addr.IsValid() && s.URL == nil && len(s.Backends) > 12 {
 		observed.Name = liveprobe.Observation{Outcome: liveprobe.Unknown, Detail: "the answer may be too large for busybox"}
 	}
@@ -126,7 +127,7 @@ func parseConnectResult(protocol, text string) (liveprobe.Observation, error) {
 	switch {
 	case protocol == "udp" && has("Server:"):
 		return liveprobe.Observation{Outcome: liveprobe.Answered}, nil
-	// 143 (SIGTERM): timeout killed nc because the server kept the connection open
+	// Exit code 143 (SIGTERM) is a success too: nc stayed connected until the timeout command killed it.
 	case protocol == "tcp" && (code == "0" || code == "143"):
 		return liveprobe.Observation{Outcome: liveprobe.Connected}, nil
 	case has("Connection refused"):
