@@ -27,9 +27,8 @@ func (a addonSettings) isDisabled(component preflight.Component) bool {
 	return config.IsDisabled(string(component))
 }
 
-// setDisabled tells `kubeadm upgrade` whether to skip the kube-proxy or CoreDNS add-on. Enabling restores the exact
-// text of the configuration, unless it was edited since the switch. An add-on that was not disabled by a switch stays
-// disabled: Kubespray, for example, installs its own CoreDNS.
+// setDisabled tells `kubeadm upgrade` whether to skip the kube-proxy or CoreDNS add-on. It enables an add-on only if a
+// switch had disabled it. Other tools have their own reasons: Kubespray, for example, installs its own CoreDNS.
 func (a addonSettings) setDisabled(ctx context.Context, component preflight.Component, disabled bool) error {
 	if _, editable := a.editableKubeadmConfig(); !editable || component == preflight.Ingress {
 		return nil
@@ -39,7 +38,7 @@ func (a addonSettings) setDisabled(ctx context.Context, component preflight.Comp
 	savedKey := savedStateAnnotation + "-" + addon
 	api := a.Client.CoreV1().ConfigMaps(preflight.SystemNamespace)
 	_, err := patchObject(ctx, a.env, api, kubeadm.ConfigMapName, func(configMap *corev1.ConfigMap) error {
-		// A switch saves the original text in an annotation. Enabling the add-on consumes that annotation.
+		// Disabling the add-on saves the original configuration in an annotation, and enabling removes the annotation.
 		text := configMap.Data[kubeadm.ConfigMapKey]
 		original, disabledBySwitch := configMap.Annotations[savedKey]
 		if !disabled {
@@ -49,7 +48,7 @@ func (a addonSettings) setDisabled(ctx context.Context, component preflight.Comp
 		edited, err := kubeadm.SetDisabled(text, addon, disabled)
 		textAfterSwitch, _ := kubeadm.SetDisabled(original, addon, true)
 		switch {
-		case err != nil: // the cluster works without the edit
+		case err != nil: // only warn: this setting matters only for `kubeadm upgrade`
 			a.logf("warning: %v", err)
 			return nil
 		// The add-on already has the wanted state.
@@ -72,9 +71,9 @@ func (a addonSettings) setDisabled(ctx context.Context, component preflight.Comp
 	return err
 }
 
-// updateHealthLabels hides the stopped workloads of a component from the distribution's health check, which would wait
-// for their pods, and restores the label of running workloads. Without such a health check the label is left alone,
-// because kubeadm finds CoreDNS by it.
+// updateHealthLabels removes the label k8s-app from a stopped kube-proxy or CoreDNS, and restores it on a running one.
+// Otherwise a health check such as `talosctl health` would wait for pods of the stopped workload. On distributions
+// without such a check the label stays, because kubeadm finds CoreDNS by it.
 func (a addonSettings) updateHealthLabels(ctx context.Context, component preflight.Component) error {
 	api := a.Client.AppsV1()
 	if !a.cluster.HealthCheckCountsPods() {

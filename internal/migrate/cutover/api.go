@@ -163,7 +163,7 @@ func ignoreNotFound(err error) error {
 	return err
 }
 
-// requireNoPods takes the results of a pod listing, and returns an error if the listing failed or found a pod.
+// requireNoPods returns an error unless a pod listing succeeded and is empty.
 func requireNoPods(pods []corev1.Pod, err error) error {
 	if err == nil && len(pods) > 0 {
 		return fmt.Errorf("pod %s still runs", pods[0].Name)
@@ -173,7 +173,6 @@ func requireNoPods(pods []corev1.Pod, err error) error {
 
 func isPodReady(p corev1.Pod) bool { return kube.IsPodReady(&p) }
 
-// podNotReadyError returns an error that names an unready pod and, if known, the reason.
 func podNotReadyError(p *corev1.Pod) error {
 	return fmt.Errorf("pod %s/%s is not ready%s", p.Namespace, p.Name,
 		model.PrefixIfNotEmpty(": ", kube.DiagnosePod(p).Message))

@@ -44,8 +44,13 @@ func planLoadBalancer(m *migrator) (plan, error) {
 	}
 
 	b := &lbMigration{
-		daemonSetControl: daemonSetControl{migrator: m, sets: sets, exclusionLabel: model.BGPNodeLabel, exclusionValue: "true"},
-		controllers:      controllers,
+		daemonSetControl: daemonSetControl{
+			migrator:       m,
+			sets:           sets,
+			exclusionLabel: model.BGPNodeLabel,
+			exclusionValue: "true",
+		},
+		controllers: controllers,
 	}
 	p := plan{recordBaseline: b.recordDownSessions, runNodeByNode: b.migrateNodes}
 	p.from, p.to = m.sourceAndTarget(provider{name: "MetalLB"}, provider{name: "minato"})
@@ -69,8 +74,8 @@ func (b *lbMigration) migrateNodes(ctx context.Context, entry *journalEntry) err
 		return preflight.IsStopped(set) || set.Annotations[savedStateAnnotation] != ""
 	}
 	if b.Direction == Revert && !slices.ContainsFunc(b.sets, wasMigrated) {
-		// No switch has touched MetalLB, so skip the handover. If a step of it failed, the rollback would give minato a node
-		// that it never had.
+		// MetalLB was never switched off, so skip the node-by-node handover. Rolling back a failed handover would give minato
+		// a node that it never served.
 		return runSteps(ctx, b.startController, b.restoreMetalLB)
 	}
 
@@ -94,11 +99,12 @@ func (b *lbMigration) finishMigration(ctx context.Context, direction Direction) 
 	return b.restoreMetalLB(ctx)
 }
 
-// nodeGroups returns the ready nodes, grouped and ordered for migration. Each node with BGP peers is its own group.
+// nodeGroups returns the Ready nodes in the order in which they are handed over. Each node with BGP peers is a group of
+// its own.
 //
-// In a switch, the remaining speakers share the layer 2 addresses, so nodes that announce such addresses come after the
-// BGP-only nodes. Nodes without a speaker come first; otherwise the agents would expect MetalLB to announce from them.
-// A revert uses the opposite order.
+// A switch starts with the nodes without a MetalLB speaker, because until then the agents expect MetalLB to announce
+// from them. Nodes that announce layer 2 addresses come after the BGP-only nodes, because these addresses move to the
+// speakers that are still running. A revert uses the opposite order.
 func (b *lbMigration) nodeGroups() [][]string {
 	announcesL2 := map[string]bool{}
 	for _, announcement := range announce.New(b.cluster.LoadBalancers).Announcements() {
@@ -139,8 +145,8 @@ func (b *lbMigration) nodeGroups() [][]string {
 	return slices.DeleteFunc(groups, func(nodes []string) bool { return len(nodes) == 0 })
 }
 
-// hasSessionsToMigrate reports whether migrating a node can interrupt BGP sessions. In a revert, that also requires
-// agents that can peer.
+// hasSessionsToMigrate reports whether handing a node over can interrupt BGP sessions. A revert interrupts none if the
+// agents are down or do not serve load balancers.
 func (b *lbMigration) hasSessionsToMigrate(node string) bool {
 	if len(announce.NodeBGPPeers(b.cluster.LoadBalancers, node)) == 0 {
 		return false
@@ -236,12 +242,13 @@ func (b *lbMigration) rollBackStep(ctx context.Context, entry *journalEntry, nod
 	// No node is left migrated, so undo the preparations too, and close the journal entry.
 	rolledBackErr := fmt.Errorf("the migration was rolled back: %w\n%s", cause, advice)
 	finishErr := b.finishMigration(ctx, opposite)
-	removeGuard := opposite == Revert // MetalLB serves again
+	removeGuard := opposite == Revert // undoing a switch leaves minato unused, so allow `helm uninstall`
 	journalErr := b.journal.removeEntry(ctx, unit, removeGuard)
 	return errors.Join(rolledBackErr, finishErr, journalErr)
 }
 
-// listMigratedNodes returns the ready speaker nodes that have already been handed over in the direction of this run.
+// listMigratedNodes returns the Ready nodes with a speaker that now belong to the target of this run: minato in a
+// switch, MetalLB in a revert.
 func (b *lbMigration) listMigratedNodes(ctx context.Context) ([]string, error) {
 	nodes, err := b.listNodes(ctx)
 	if err != nil {

@@ -17,11 +17,12 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// prepareNodeHandover configures MetalLB to run only on nodes without the exclusion label. No node is handed over yet.
+// prepareNodeHandover restricts MetalLB to the nodes without model.BGPNodeLabel. From then on, setting or removing that
+// label hands a node over to minato or to MetalLB.
 func (b *lbMigration) prepareNodeHandover(ctx context.Context) error {
 	if !preflight.AnyRunning(b.sets) {
-		// MetalLB is stopped, so all nodes are minato's. Label them before MetalLB restarts: every agent must see the label
-		// on its node before it sees a MetalLB pod.
+		// MetalLB is stopped, so the agents serve all nodes. Label the nodes before MetalLB restarts, because an agent on an
+		// unlabeled node closes its BGP sessions when it sees a MetalLB pod.
 		nodes, err := b.listNodes(ctx)
 		for _, n := range nodes {
 			if err == nil {
@@ -48,8 +49,8 @@ func (b *lbMigration) prepareNodeHandover(ctx context.Context) error {
 	return b.startController(ctx)
 }
 
-// startController starts MetalLB's controller and restores its webhooks. The conversion webhook is restored first,
-// because the controller writes its certificate there before it becomes ready.
+// startController starts MetalLB's controller and restores its webhooks. The CRD's conversion webhook must be restored
+// before the start, because the controller becomes ready only after writing its certificate into that webhook.
 func (b *lbMigration) startController(ctx context.Context) error {
 	b.logf("loadbalancer: starting MetalLB's controller")
 	hooks := webhookEditor{b.env}
@@ -81,8 +82,8 @@ func (b *lbMigration) selectsController(svc *corev1.Service) bool {
 	})
 }
 
-// stopMetalLB stops all of MetalLB's workloads and leaves the load balancers to minato. The node labels are removed
-// last, because the agents need them to keep their sessions open while any MetalLB pod runs.
+// stopMetalLB stops all of MetalLB's workloads and leaves the load balancers to minato. It removes the node labels
+// last: while any MetalLB pod runs, an agent keeps its BGP sessions open only on a labeled node.
 func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 	b.logf("loadbalancer: stopping MetalLB's controller")
 	hooks := webhookEditor{b.env}
@@ -112,7 +113,7 @@ func (b *lbMigration) stopMetalLB(ctx context.Context) error {
 	return runSteps(ctx, b.awaitMetalLBGone, sleepForPropagation, b.unlabelNodes)
 }
 
-// awaitMetalLBGone waits until no MetalLB pod is running. minato allocates no addresses while one is.
+// awaitMetalLBGone waits until no MetalLB pod is running. Until then, minato allocates no addresses.
 func (b *lbMigration) awaitMetalLBGone(ctx context.Context) error {
 	return b.retry(ctx, "wait for MetalLB to stop", func() error {
 		pods, err := b.Client.CoreV1().Pods(b.cluster.PoolNamespace()).List(ctx, metav1.ListOptions{})
@@ -130,15 +131,14 @@ func (b *lbMigration) awaitMetalLBGone(ctx context.Context) error {
 	})
 }
 
-// restoreMetalLB gives all nodes back to MetalLB and restores its DaemonSets. Pods started during the migration differ
-// from the restored template only in their node affinity. They are marked as current, so that no rolling update
-// interrupts their BGP sessions again.
+// restoreMetalLB gives all nodes back to MetalLB, and removes the temporary node affinity from its DaemonSets. It
+// avoids a rolling update, which would interrupt the BGP sessions a second time.
 func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	if err := b.unlabelNodes(ctx); err != nil {
 		return err
 	}
 
-	// Restore the original affinity, but hold back the rolling update until the pods are marked as current.
+	// Restore the original affinity, but hold back the rolling update until markPodsUpToDate has run.
 	err := b.patchDaemonSets(ctx, func(set *appsv1.DaemonSet) error {
 		err := restorePlacement(set)
 		disableRollingUpdate(set)
@@ -161,8 +161,8 @@ func (b *lbMigration) restoreMetalLB(ctx context.Context) error {
 	return b.patchDaemonSets(ctx, releaseManagedFields)
 }
 
-// markPodsUpToDate keeps the DaemonSet controller from replacing the pods that started during the migration, when the
-// template had an extra node affinity (see avoidExcludedNodes). It labels them with the current template's revision hash.
+// markPodsUpToDate gives the pods that started during the migration the revision hash of the restored pod template.
+// Otherwise the DaemonSet controller would replace them, only because they have the temporary node affinity.
 func (b *lbMigration) markPodsUpToDate(ctx context.Context, set *appsv1.DaemonSet) error {
 	const revisionLabel = appsv1.DefaultDaemonSetUniqueLabelKey
 	fenced := set.DeepCopy()
@@ -240,7 +240,6 @@ func (b *lbMigration) awaitMetalLBPods(ctx context.Context, nodeName string, wan
 		err := b.retry(ctx, "wait for DaemonSet "+set.Name+" on "+nodeName, func() error {
 			pods, err := b.listPods(ctx, set.Namespace, set.Spec.Selector, nodeName)
 			switch {
-			// If the pods should be gone, any pod is an error. requireNoPods also passes on a listing error.
 			case err != nil || !wantReady:
 				return requireNoPods(pods, err)
 			case slices.ContainsFunc(pods, isPodReady) || !preflight.SchedulesOnNode(set, node):

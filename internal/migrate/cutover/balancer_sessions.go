@@ -30,15 +30,15 @@ var errBGPSession = errors.New("a BGP session does not work")
 // closes the connection immediately.
 const minSessionAge = 2 * time.Second
 
-// recordDownSessions stores in entry the BGP sessions that are already down before the migration, so that later steps do
-// not wait for them. It keeps the result of an interrupted run.
+// recordDownSessions stores in entry the BGP sessions that are already down before the migration, so that later steps
+// do not wait for them. It keeps the result of an interrupted run.
 func (b *lbMigration) recordDownSessions(ctx context.Context, entry *journalEntry) error {
 	if err := b.findSpeakers(ctx); err != nil {
 		return err
 	}
 
 	if b.Agents == nil || !b.agentsCanPeer() {
-		// A nil Agents makes the later steps skip their session checks.
+		// Clear the client, so that later steps skip their session checks too.
 		b.Agents = nil
 		b.logf("warning: BGP sessions are not checked; the migration only waits for pods")
 		return nil
@@ -59,7 +59,7 @@ func (b *lbMigration) recordDownSessions(ctx context.Context, entry *journalEntr
 		switch {
 		case err != nil && (b.Direction == Switch || ctx.Err() != nil):
 			return fmt.Errorf("ask the agent of %s: %w", node, err)
-		case err != nil: // the revert may be due to a broken agent, so count all peers as down and go on
+		case err != nil: // a broken agent must not stop a revert, so count all its peers as down
 			b.logf("warning: the BGP sessions of %s are not checked: %v", node, err)
 			for _, p := range announce.NodeBGPPeers(b.cluster.LoadBalancers, node) {
 				peers = append(peers, p.Name)
@@ -86,14 +86,14 @@ func (b *lbMigration) recordDownSessions(ctx context.Context, entry *journalEntr
 	return nil
 }
 
-// disconnectedPeers returns the names of the peers to which no process on a node keeps a connection open for
-// minSessionAge. Looking at connections works for all modes and releases of MetalLB, whose own status reports differ.
+// disconnectedPeers returns the BGP peers to which a node has no TCP connection that lasts for minSessionAge. It looks
+// at connections because MetalLB's own status reports differ between its modes and releases.
 func (b *lbMigration) disconnectedPeers(ctx context.Context, node string, peers []model.BGPPeer) ([]string, error) {
 	if len(peers) == 0 {
 		return nil, nil
 	}
 
-	// Take two samples: the first at once, the second after minSessionAge. A session is a connection in both.
+	// List the connections twice, minSessionAge apart. Only a connection that is in both lists counts as a session.
 	var samples [2]map[uint16][]report.Connection
 	for i := range samples {
 		if err := wake.Sleep(ctx, time.Duration(i)*minSessionAge); err != nil {
@@ -223,8 +223,8 @@ func (b *lbMigration) checkMinatoSessions(ctx context.Context, node string, peer
 	return nil
 }
 
-// lacksRoutes reports whether a peer has received fewer routes than planned. If the peer has not enabled an IP family,
-// MetalLB could not have sent all routes either, so one route is enough.
+// lacksRoutes reports whether a peer has received fewer routes than planned. A peer that has not enabled IPv4 or IPv6
+// can never receive all routes, not even from MetalLB, so for such a peer one route is enough.
 func lacksRoutes(s status.BGPSession, planned int) bool {
 	return s.Routes < planned && (s.Routes == 0 || !s.PeerLacksFamily())
 }

@@ -21,7 +21,7 @@ import (
 // usageExitCode is the exit code of minato-agent when it is given an unknown flag.
 const usageExitCode = 2
 
-// xtablesLockPath is the lock file shared by all users of iptables-legacy. They need it because each write replaces a whole
+// xtablesLockPath is the lock file of iptables-legacy. Every writer must hold it, because a write replaces a whole
 // table.
 const xtablesLockPath = "/run/xtables.lock"
 
@@ -112,13 +112,12 @@ func (c *ruleCleaner) runCleanupPod(ctx context.Context, node, flag string) erro
 		case err != nil || current.Status.Phase == corev1.PodSucceeded:
 			return err
 		case c.Direction == Revert && kube.DiagnosePod(current).IsImagePullError():
-			// Without a running agent the revert can do without this pod, so give up at once. Otherwise keep retrying.
+			// On a node without a running agent, a revert can go on without this pod, so do not wait for the image.
 			err = fmt.Errorf("%w (%w)", errImagePull, podNotReadyError(current))
 			if !c.cluster.MinatoPods.HasRunningAgent(node) {
 				return permanentError{err}
 			}
 			return err
-		// The pod has not finished yet, so poll again.
 		case current.Status.Phase != corev1.PodFailed:
 			return podNotReadyError(current)
 		}
@@ -143,8 +142,8 @@ func podFailureError(pod *corev1.Pod) error {
 	return fmt.Errorf("the pod failed: %s", reason)
 }
 
-// recordUncleanedNode records that the agent's rules could not be removed from a node. A node whose agent never started has no
-// such rules, and is not recorded.
+// recordUncleanedNode records that the agent's rules could not be removed from a node. It skips a node whose agent
+// never started, because that agent wrote no rules.
 func (c *ruleCleaner) recordUncleanedNode(node string, cause error) {
 	if c.cluster.AgentNeverStarted(node) {
 		c.logf("proxy: the agent on %s has never started, so it has left no rules", node)

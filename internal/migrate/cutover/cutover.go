@@ -79,23 +79,23 @@ type plan struct {
 	from, to provider
 	// recordBaseline stores the probe results from before the migration in the journal entry.
 	recordBaseline func(context.Context, *journalEntry) error
-	// verify probes again and compares the results with the recorded ones. subject names what is verified in messages.
+	// verify repeats the probes and compares them with the baseline. subject is for messages, as in "dns without CoreDNS".
 	verify func(ctx context.Context, entry *journalEntry, subject string) error
-	// minatoUnavailable is true if minato's pods could not serve again after a failed revert.
+	// minatoUnavailable is true if minato's Ingress pods are missing or down, so a failed revert cannot be rolled back.
 	minatoUnavailable bool
 	// runCanary migrates a single node or pod, and verifies it.
 	runCanary func(context.Context, *journalEntry) error
 	// agentDNSRoutes holds the routes of the DNS Services that currently point at the agents.
 	agentDNSRoutes []dnsRoute
-	// setDNSRoutes applies the given routes, and points all other DNS Services at the DNS pods.
+	// setDNSRoutes points each DNS Service at the DNS pods, except for the listed Services, which get the given route.
 	setDNSRoutes func(context.Context, []dnsRoute) error
-	// runNodeByNode, if set, performs the whole migration, and rolls back only the step that fails.
+	// runNodeByNode is set only for load balancers. It replaces the steps above, and does its own rollback.
 	runNodeByNode func(context.Context, *journalEntry) error
 	// advice lists what the user has to do after the migration.
 	advice []string
 }
 
-// skipDNSRoutes is the plan.setDNSRoutes of components other than DNS. It does nothing.
+// skipDNSRoutes does nothing. Plans that do not migrate DNS use it as their setDNSRoutes.
 func skipDNSRoutes(context.Context, []dnsRoute) error { return nil }
 
 // Run migrates the configured components one after another. If one fails, it is rolled back, and the earlier ones stay
@@ -192,15 +192,13 @@ func (m *migrator) checkFindings(components []preflight.Component) error {
 
 	var blockers []string
 	for _, finding := range report.Findings {
+		if !m.isRelevant(finding, components) {
+			continue
+		}
+
 		switch {
-		case m.Direction == Revert || finding.Level == preflight.Note || finding.Topic == preflight.TopicUnfinished:
-			// Irrelevant to this run.
-		case finding.Component != preflight.AllComponents && !slices.Contains(components, finding.Component):
-			// About a component that is not being migrated.
-		case finding.Class != "" && len(m.Classes) > 0 && !slices.Contains(m.Classes, finding.Class):
-			// About an Ingress class that is not being migrated.
-		case finding.Topic == preflight.TopicPods, // the kubelet retries, and the switch waits for the pods
-			finding.Topic == preflight.TopicUnserved: // the switch may fix this
+		case finding.Topic == preflight.TopicPods || finding.Topic == preflight.TopicUnserved:
+			// Only warn. The switch waits for pods that cannot start yet, and may fix a component that is down.
 			m.logf("warning: %s", finding)
 		case finding.Level == preflight.Blocks && !m.Force:
 			blockers = append(blockers, fmt.Sprintf("  %s: %s", finding.Component, finding))
@@ -213,6 +211,17 @@ func (m *migrator) checkFindings(components []preflight.Component) error {
 		return errors.New("the switch is blocked, and nothing was changed\n" + strings.Join(blockers, "\n"))
 	}
 	return nil
+}
+
+// isRelevant reports whether a preflight finding concerns a component and Ingress class that this run switches.
+func (m *migrator) isRelevant(finding preflight.Item, components []preflight.Component) bool {
+	if m.Direction == Revert || finding.Level == preflight.Note || finding.Topic == preflight.TopicUnfinished {
+		return false
+	}
+	if finding.Component != preflight.AllComponents && !slices.Contains(components, finding.Component) {
+		return false
+	}
+	return finding.Class == "" || len(m.Classes) == 0 || slices.Contains(m.Classes, finding.Class)
 }
 
 // buildPlan returns the plan for one unit, or an error if the unit cannot be migrated.
@@ -256,7 +265,7 @@ func (m *migrator) migrateUnit(ctx context.Context, unit migrationUnit) (err err
 		return m.recoverFromFailure(ctx, unit, p, entry, err, retryCommand)
 	}
 
-	// A revert of the proxy could not clean some nodes. Keep the uninstall guard until another run has cleaned them.
+	// The revert left minato's rules on some nodes. Keep `helm uninstall` blocked until another run has removed them.
 	if len(m.cleaner.uncleanedNodes) > 0 {
 		slices.Sort(m.cleaner.uncleanedNodes)
 		rulesErr := fmt.Errorf("kube-proxy runs, but minato's rules may be left on %s, and would send "+
@@ -316,7 +325,7 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, en
 		return err
 	}
 
-	// With no routes given, all DNS Services point at the DNS pods. Other components do nothing here.
+	// In a DNS migration, point all DNS Services at the DNS pods.
 	if err := p.setDNSRoutes(ctx, nil); err != nil {
 		return err
 	}
@@ -328,7 +337,7 @@ func (m *migrator) applyPlan(ctx context.Context, unit migrationUnit, p plan, en
 		return err
 	}
 
-	// Tell the distribution what runs now, so that its health check and its upgrades agree.
+	// Keep the distribution's health check from waiting for stopped pods, and its upgrades from restarting them.
 	labelErr := m.addons.updateHealthLabels(ctx, unit.component)
 	addonErr := m.addons.setDisabled(ctx, unit.component, m.Direction == Switch)
 	return errors.Join(labelErr, addonErr)
@@ -366,7 +375,7 @@ func (m *migrator) rollBack(ctx context.Context, component preflight.Component, 
 		return err
 	}
 
-	// Stop the new provider if this migration started it, unless nothing else would serve then.
+	// Stop the new provider only if this migration started it, and something else can serve in its place.
 	hasFallback := entry.FromServed || entry.Agents != nil
 	if !entry.ToServed && hasFallback {
 		if err := p.to.stop(ctx); err != nil {

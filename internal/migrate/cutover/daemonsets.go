@@ -27,11 +27,11 @@ type savedPlacement struct {
 // agentBinary is the path of minato-agent in its image.
 const agentBinary = "/minato-agent"
 
-// daemonSetControl controls the DaemonSets of one provider, and the nodes on which they run.
+// daemonSetControl starts and stops the DaemonSets of kube-proxy, MetalLB or the agents, node by node.
 type daemonSetControl struct {
 	*migrator
 	sets []*appsv1.DaemonSet // empty if the provider is not installed or does not run as a DaemonSet
-	// exclusionLabel and exclusionValue form the node label with which avoidExcludedNodes keeps a DaemonSet off a node.
+	// A node with the label exclusionLabel=exclusionValue runs none of the pods, once avoidExcludedNodes has been applied.
 	exclusionLabel, exclusionValue string
 }
 
@@ -46,8 +46,9 @@ func disableRollingUpdate(set *appsv1.DaemonSet) {
 	set.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 }
 
-// prepareEviction changes a DaemonSet so that its proxy can be stopped node by node. Agents that must stay for other
-// components get a pod template without the proxy. Any other DaemonSet is kept off nodes with the exclusion label.
+// prepareEviction changes a DaemonSet so that its proxy can be stopped node by node. Usually it adds a node affinity,
+// so that labeling a node evicts the pod. If the agents must keep running other components, it removes the proxy from
+// their pod template instead.
 func (p *proxyWorkload) prepareEviction(set *appsv1.DaemonSet) error {
 	if len(p.keptComponents) == 0 || preflight.IsStopped(set) {
 		return p.avoidExcludedNodes(set)
@@ -67,7 +68,6 @@ func (s *daemonSetControl) avoidExcludedNodes(set *appsv1.DaemonSet) error {
 
 	disableRollingUpdate(set)
 
-	// Create the missing levels of the affinity, down to one empty term.
 	pod := &set.Spec.Template.Spec
 	pod.Affinity = cmp.Or(pod.Affinity, &corev1.Affinity{})
 	pod.Affinity.NodeAffinity = cmp.Or(pod.Affinity.NodeAffinity, &corev1.NodeAffinity{})
@@ -125,8 +125,8 @@ func resumeDaemonSet(set *appsv1.DaemonSet) error {
 	return restorePlacement(set)
 }
 
-// overrideComponents limits an agent container to the given components, or removes the limit if there are none. The
-// flag goes into the command instead of the args: no manifest sets the command, so an upgrade preserves it.
+// overrideComponents sets --components on an agent container, or removes the flag if components is empty. The flag goes
+// into the container's command, not its args: no manifest sets the command, so an upgrade does not overwrite it.
 func overrideComponents(container *corev1.Container, components []preflight.Component) {
 	const flag = "--components="
 	// Remove an earlier override. If only the binary is left, the command was added for the override, so drop it.
@@ -147,8 +147,8 @@ func overrideComponents(container *corev1.Container, components []preflight.Comp
 	container.Command = append(container.Command, flag+preflight.JoinComponents(components, ","))
 }
 
-// patchDaemonSets applies change to each DaemonSet, and waits until the DaemonSet controller has observed it. Otherwise
-// the controller might see a later change of node labels first.
+// patchDaemonSets applies change to each DaemonSet, and waits until the DaemonSet controller has observed the change.
+// Otherwise the controller might react to the next step, a new node label, with the old pod template.
 func (s *daemonSetControl) patchDaemonSets(ctx context.Context, change func(*appsv1.DaemonSet) error) error {
 	for i, set := range s.sets {
 		api := s.Client.AppsV1().DaemonSets(set.Namespace)
@@ -172,8 +172,8 @@ func (s *daemonSetControl) patchDaemonSets(ctx context.Context, change func(*app
 	return nil
 }
 
-// podsOnNode returns the workload's pods on a node. Agent pods whose command differs from their DaemonSet's template
-// are returned as outdated, and all other pods as current.
+// podsOnNode returns the proxy's pods on a node. outdated holds the agent pods whose command differs from their
+// DaemonSet's template, as after a change of --components. current holds all other pods.
 func (p *proxyWorkload) podsOnNode(ctx context.Context, node string) (current, outdated []corev1.Pod, err error) {
 	for _, set := range p.sets {
 		pods, err := p.listPods(ctx, set.Namespace, set.Spec.Selector, node)
@@ -214,7 +214,7 @@ func (p *proxyWorkload) awaitPod(ctx context.Context, node string) error {
 
 // evictFromNode terminates the pods that write the workload's proxy rules on a node, and waits until they are gone.
 func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
-	// Either the whole workload leaves the node, or an agent restarts there with its remaining components.
+	// Agents that must keep running other components stay on the node, and only restart without the proxy.
 	leavesNode := len(p.keptComponents) == 0
 	if leavesNode && preflight.AnyRunning(p.sets) {
 		if err := p.setNodeExcluded(ctx, node, true); err != nil {
@@ -231,14 +231,13 @@ func (p *proxyWorkload) evictFromNode(ctx context.Context, node string) error {
 			return err
 		}
 
-		if !leavesNode { // the DaemonSet controller deletes only the pods of a leaving workload
+		if !leavesNode { // the update strategy is OnDelete, so the old pod must be deleted here
 			err = p.deletePod(ctx, &outdated[0])
 		}
 		return errors.Join(fmt.Errorf("pod %s still runs", outdated[0].Name), err)
 	})
 }
 
-// setNodeExcluded sets or removes the exclusion label on a node.
 func (s *daemonSetControl) setNodeExcluded(ctx context.Context, node string, excluded bool) error {
 	return mutateObject(ctx, s.env, s.Client.CoreV1().Nodes(), node, func(n *corev1.Node) {
 		delete(n.Labels, s.exclusionLabel)
@@ -248,7 +247,6 @@ func (s *daemonSetControl) setNodeExcluded(ctx context.Context, node string, exc
 	})
 }
 
-// unlabelNodes removes the exclusion label from all nodes.
 func (s *daemonSetControl) unlabelNodes(ctx context.Context) error {
 	nodes, err := s.listNodes(ctx)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 // deploymentControl scales Deployments and waits for their pods.
 type deploymentControl struct{ *migrator }
 
-// livePods returns the pods that match selector, except placeholders and pods on nodes that are not Ready. Pods on such
-// nodes may never finish terminating.
+// livePods returns the pods that match selector. It skips the placeholders for ingress-nginx, which never run, and pods
+// on NotReady nodes, which may never finish terminating.
 func (d deploymentControl) livePods(ctx context.Context, namespace string,
 	selector *metav1.LabelSelector) ([]corev1.Pod, error) {
 	pods, err := d.listPods(ctx, namespace, selector, "")
@@ -28,15 +28,14 @@ func (d deploymentControl) livePods(ctx context.Context, namespace string,
 	return pods, err
 }
 
-// isNodeUnready reports whether the named node exists and is not Ready.
 func (d deploymentControl) isNodeUnready(name string) bool {
 	return slices.ContainsFunc(d.cluster.Nodes, func(node corev1.Node) bool {
 		return node.Name == name && !preflight.IsNodeReady(&node)
 	})
 }
 
-// deploymentPods returns the live pods of a Deployment. CoreDNS's selector also matches minato's DNS pods, so these
-// only count for minato's own Deployment.
+// deploymentPods returns the live pods of a Deployment. For CoreDNS it filters out minato's DNS pods, which match the
+// same selector.
 func (d deploymentControl) deploymentPods(ctx context.Context, deployment *appsv1.Deployment) ([]corev1.Pod, error) {
 	pods, err := d.livePods(ctx, deployment.Namespace, deployment.Spec.Selector)
 	wantMinato := deployment.Name == preflight.DNSName
@@ -67,7 +66,9 @@ func (d deploymentControl) rollOut(
 
 // getDeployment reads the current version of a Deployment from the API. The argument may also be a DaemonSet that was
 // converted by preflight.AsDeployment.
-func (d deploymentControl) getDeployment(ctx context.Context, deployment *appsv1.Deployment) (*appsv1.Deployment, error) {
+func (d deploymentControl) getDeployment(
+	ctx context.Context, deployment *appsv1.Deployment,
+) (*appsv1.Deployment, error) {
 	if deployment.Kind != "DaemonSet" {
 		return d.Client.AppsV1().Deployments(deployment.Namespace).Get(ctx, deployment.Name, metav1.GetOptions{})
 	}

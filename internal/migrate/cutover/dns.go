@@ -17,12 +17,13 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// defaultCoreDNSReplicas is kubeadm's replica count for CoreDNS. A revert uses it if CoreDNS was not stopped by a switch, so
-// that no count was saved.
+// defaultCoreDNSReplicas is kubeadm's default. A revert starts this many CoreDNS pods if no switch has saved the
+// original count.
 const defaultCoreDNSReplicas = 2
 
-// dnsMigration migrates cluster DNS between CoreDNS and minato's DNS pods. Pods leave the Service by terminating, never
-// by losing their label, because proxies drop the responses of an endpoint that has disappeared.
+// dnsMigration migrates cluster DNS between CoreDNS and minato's DNS pods. It takes a pod out of the DNS Service by
+// terminating the pod, never by removing its label. Without the label the endpoint would vanish at once, and the
+// Service proxies would drop the responses in flight.
 type dnsMigration struct {
 	deploymentControl
 	coreDNS   []*appsv1.Deployment
@@ -31,7 +32,11 @@ type dnsMigration struct {
 
 // planDNS returns the plan for migrating between CoreDNS and minato's DNS pods, or an error if the target is missing.
 func (m *migrator) planDNS() (plan, error) {
-	d := dnsMigration{deploymentControl: deploymentControl{m}, coreDNS: m.cluster.CoreDNS(), minatoDNS: m.cluster.MinatoDNS()}
+	d := dnsMigration{
+		deploymentControl: deploymentControl{m},
+		coreDNS:           m.cluster.CoreDNS(),
+		minatoDNS:         m.cluster.MinatoDNS(),
+	}
 	p := plan{runCanary: d.runMinatoCanary, setDNSRoutes: d.setRoutes, advice: d.chartAdvice()}
 	switch {
 	case m.Direction == Switch && !d.isMinatoInstalled():
@@ -85,8 +90,9 @@ func (d dnsMigration) isMinatoInstalled() bool {
 // hasDNSLabel reports whether labels contain the label by which the DNS Service selects its pods.
 func hasDNSLabel(labels map[string]string) bool { return labels[model.DNSLabel] == model.DNSLabelValue }
 
-// runMinatoCanary adds the DNS label to one minato pod, so that it receives queries, and verifies the pod. If no network
-// policy can depend on the label, the pod is also verified beforehand, so that clients never reach a broken one.
+// runMinatoCanary labels one minato pod k8s-app=kube-dns, so that it receives queries, and then tests the pod. It also
+// tests the pod before labeling, so that clients never reach a broken one. That first test is skipped if network
+// policies might block the unlabeled pod.
 func (d dnsMigration) runMinatoCanary(ctx context.Context, entry *journalEntry) error {
 	// An interrupted revert may have left the Deployment scaled to zero.
 	if err := d.patchDeployment(ctx, d.minatoDNS, restoreReplicas); err != nil {
@@ -127,9 +133,9 @@ func (d dnsMigration) startMinato(ctx context.Context) error {
 	return d.widenSelectors(ctx)
 }
 
-// stopMinato terminates the minato pods that receive queries, and only then starts pods without the DNS label. The
-// order matters: a proxy drops in-flight responses while it moves UDP flows, and pods that start at the same time slow
-// the responses down.
+// stopMinato replaces minato's DNS pods with pods that lack the label k8s-app=kube-dns, and so get no queries. The new
+// pods start only after the old ones are gone. A Service proxy drops the responses in flight while it moves UDP flows,
+// and starting pods would slow the responses down, so that more of them are lost.
 func (d dnsMigration) stopMinato(ctx context.Context) error {
 	// minato is uninstalled, so only the Services of the CoreDNS chart are left to restore.
 	if d.minatoDNS == nil {
@@ -168,7 +174,7 @@ func (d dnsMigration) stopMinato(ctx context.Context) error {
 func (d dnsMigration) runCoreDNSCanary(ctx context.Context, entry *journalEntry) error {
 	d.logf("dns: starting one pod of CoreDNS")
 	err := d.patchDeployment(ctx, d.coreDNS[0], func(deployment *appsv1.Deployment) error {
-		// Start a single pod, and leave a replica count for startCoreDNS to restore.
+		// Start a single pod. startCoreDNS later scales up to the saved replica count.
 		if preflight.Replicas(deployment) == 0 {
 			saveReplicas(deployment, defaultCoreDNSReplicas)
 			deployment.Spec.Replicas = ptr.To[int32](1)
@@ -220,8 +226,9 @@ func (d dnsMigration) stopCoreDNS(ctx context.Context) error {
 	}
 
 	d.logf("dns: stopping CoreDNS")
-	// Remove CoreDNS from the Services while it still answers. Its lameduck period is not enough: conntrack keeps sending
-	// queries from known source ports to CoreDNS until the proxies learn that it has exited.
+	// Remove CoreDNS from the Services while it still answers. Its lameduck period alone would lose queries: a client that
+	// reuses its source port has a conntrack entry for CoreDNS, which stays until the Service proxy learns that the pod
+	// has exited.
 	for _, s := range services {
 		if err := d.rerouteService(ctx, s.Name, selectOnlyMinato); err != nil {
 			return err
@@ -271,8 +278,7 @@ func restoreReplicas(deployment *appsv1.Deployment) error {
 	return nil
 }
 
-// restoreReplicasOr returns a variant of restoreReplicas that gives fallback replicas to a stopped Deployment without a
-// saved count.
+// restoreReplicasOr is like restoreReplicas, but scales a stopped Deployment to fallback if no count was saved.
 func restoreReplicasOr(fallback int32) func(*appsv1.Deployment) error {
 	return func(deployment *appsv1.Deployment) error {
 		if preflight.Replicas(deployment) == 0 {

@@ -47,8 +47,9 @@ func (d dnsMigration) restoreChartObjects(ctx context.Context) error {
 	return d.releaseReplicaFields(ctx)
 }
 
-// releaseReplicaFields gives up this package's ownership of the CoreDNS replica counts. Helm can then start CoreDNS
-// again, which is harmless. The Service selector stays owned until a revert, so that Helm 4 refuses to narrow it.
+// releaseReplicaFields removes this package from the managedFields of the CoreDNS Deployments. A Helm upgrade can then
+// start CoreDNS again, which is harmless. The package stays the field manager of the Service's selector until a revert,
+// so that Helm 4 refuses an upgrade that would deselect minato's pods.
 func (d dnsMigration) releaseReplicaFields(ctx context.Context) error {
 	if len(d.cluster.CoreDNSCharts()) == 0 {
 		return nil
@@ -62,8 +63,8 @@ func (d dnsMigration) releaseReplicaFields(ctx context.Context) error {
 	return nil
 }
 
-// restoreSelector restores the selector that widenSelectors saved. It keeps the wide selector if CoreDNS's labels have
-// changed since the switch, so that the saved one no longer matches.
+// restoreSelector restores the Service selector that widenSelectors saved, provided that the saved selector still
+// matches CoreDNS's pods.
 func (d dnsMigration) restoreSelector(svc *corev1.Service) {
 	saved, err := labels.ConvertSelectorToLabelsMap(svc.Annotations[savedStateAnnotation])
 	if err == nil && d.cluster.SelectsAllCoreDNS(&corev1.Service{Spec: corev1.ServiceSpec{Selector: saved}}) {

@@ -11,7 +11,7 @@ import (
 // env holds the configuration and cluster state shared by all steps of a run.
 type env struct {
 	Config
-	cluster *preflight.Cluster // snapshot taken before the current unit was started
+	cluster *preflight.Cluster // read again before each component or Ingress class is migrated
 
 	mu sync.Mutex // serializes writes to Progress
 }

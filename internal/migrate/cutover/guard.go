@@ -10,17 +10,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// uninstallGuardPolicy is the name of the chart's ValidatingAdmissionPolicy that rejects `helm uninstall` as long as it
-// has a binding.
+// uninstallGuardPolicy names a ValidatingAdmissionPolicy in minato's chart. While a binding for this policy exists,
+// `helm uninstall` is rejected.
 const uninstallGuardPolicy = "minato-uninstall"
 
-// guardBindingName returns the name of the policy binding that exists while minato serves the unit.
+// guardBindingName returns the name of the policy binding that blocks `helm uninstall` while minato serves the unit.
 func (u migrationUnit) guardBindingName() string {
 	return "minato-serves-" + strings.ReplaceAll(u.String(), " ", "-")
 }
 
-// addUninstallGuard binds uninstallGuardPolicy for a unit. It only warns if the API is missing, as in Kubernetes 1.29,
-// or the user lacks the permission, because a switch works without the guard.
+// addUninstallGuard blocks `helm uninstall` while minato serves a unit. A switch works without the block, so it is only
+// a warning if the user lacks the permission or the cluster lacks the API, as Kubernetes 1.29 does.
 func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) error {
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
 	binding := &admissionv1.ValidatingAdmissionPolicyBinding{ObjectMeta: metav1.ObjectMeta{Name: unit.guardBindingName()}}
@@ -35,8 +35,8 @@ func (j journal) addUninstallGuard(ctx context.Context, unit migrationUnit) erro
 	return err
 }
 
-// removeUninstallGuard deletes a unit's policy binding. It also deletes the binding that the chart creates for switches
-// done by older releases.
+// removeUninstallGuard lifts a unit's block on `helm uninstall`. It also deletes the policy binding NAME.chart, which
+// the Helm chart creates if an older release of minato did the switch.
 func (j journal) removeUninstallGuard(ctx context.Context, unit migrationUnit) error {
 	api := j.Client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
 	name := unit.guardBindingName()

@@ -17,8 +17,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// These delays give an external load balancer time to notice that a node has gained its first endpoint or lost its last
-// one, which matters with traffic policy Local. Cloud load balancers need several health checks for that.
+// With externalTrafficPolicy Local, an external load balancer learns from health checks which nodes have an endpoint.
+// These delays give it time to notice a change. Cloud load balancers need several health checks for that.
 const (
 	lbHealthCheckDelay      = 15 * time.Second
 	cloudLBHealthCheckDelay = time.Minute
@@ -101,7 +101,6 @@ func planIngress(m *migrator, class string) (plan, error) {
 	return p, nil
 }
 
-// runSteps runs steps in order, and returns the first error.
 func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -113,7 +112,6 @@ func runSteps(ctx context.Context, steps ...func(context.Context) error) error {
 
 func (i ingressMigration) nginxNamespace() string { return i.Nginx.GetNamespace() }
 
-// logClassf logs a progress line prefixed with the Ingress class.
 func (i ingressMigration) logClassf(format string, args ...any) {
 	unit := migrationUnit{component: preflight.Ingress, class: i.Class}
 	i.logf("%s: %s", unit, fmt.Sprintf(format, args...))
@@ -179,7 +177,6 @@ func (i ingressMigration) deleteSlices(ctx context.Context, suffixes ...string) 
 	return i.retryWithSlices(ctx, "remove endpoints of", deleteMatching)
 }
 
-// slicesManagedBy returns the EndpointSlices whose managed-by label equals manager.
 func slicesManagedBy(endpointSlices []discoveryv1.EndpointSlice, manager string) []discoveryv1.EndpointSlice {
 	return slices.DeleteFunc(slices.Clone(endpointSlices), func(s discoveryv1.EndpointSlice) bool {
 		return s.Labels[discoveryv1.LabelManagedBy] != manager

@@ -48,8 +48,9 @@ func (p minatoProvider) stop(ctx context.Context) error {
 	return runSteps(ctx, p.drainEndpoints, p.deleteRole, p.unprotectNginxObjects)
 }
 
-// protectNginxObjects labels the objects that minato needs even after ingress-nginx is uninstalled. The Services are labeled first
-// and unlabeled last, because a revert finds the class by this label if minato has been uninstalled.
+// protectNginxObjects labels the Services, ConfigMaps and namespace of ingress-nginx, which minato still needs after
+// ingress-nginx is uninstalled. The Services get the label first and lose it last, because a revert without minato's
+// pods finds the Ingress class only through the label on a Service.
 func (p minatoProvider) protectNginxObjects(ctx context.Context) error {
 	mark := func(meta *metav1.ObjectMeta) {
 		metav1.SetMetaDataLabel(meta, preflight.UsedByLabelPrefix+p.Class, "true")
@@ -60,7 +61,6 @@ func (p minatoProvider) protectNginxObjects(ctx context.Context) error {
 	return p.patchNamespaceAndConfigMaps(ctx, mark)
 }
 
-// unprotectNginxObjects removes the labels that protectNginxObjects added.
 func (p minatoProvider) unprotectNginxObjects(ctx context.Context) error {
 	unmark := func(o *metav1.ObjectMeta) { delete(o.Labels, preflight.UsedByLabelPrefix+p.Class) }
 	if err := p.patchNamespaceAndConfigMaps(ctx, unmark); err != nil {
@@ -96,13 +96,11 @@ func (p minatoProvider) patchNamespaceAndConfigMaps(ctx context.Context, change 
 	return nil
 }
 
-// roleName returns the name of the Role and RoleBinding that createRole creates.
 func (p minatoProvider) roleName() string { return "minato-moved-" + p.Class }
 
-// sliceSuffix returns the suffix that is appended to a Service's name to name the EndpointSlice with minato's pods.
+// sliceSuffix returns the name suffix of the EndpointSlice that lists minato's pods, as in "-minato-ipv4".
 func sliceSuffix(family corev1.IPFamily) string { return "-minato-" + strings.ToLower(string(family)) }
 
-// ipFamilies returns the IP families of a Service, defaulting to IPv4.
 func ipFamilies(svc *corev1.Service) []corev1.IPFamily {
 	if len(svc.Spec.IPFamilies) == 0 {
 		return []corev1.IPFamily{corev1.IPv4Protocol}
@@ -182,8 +180,8 @@ func createOrPatch[T metav1.Object](ctx context.Context, env *env, api creatingC
 	return err
 }
 
-// addSlices creates empty EndpointSlices for minato's pods, and waits until the pods' leader has filled them. That
-// proves that the leader will also update them when pods are replaced.
+// addSlices adds empty EndpointSlices to the Services of ingress-nginx, and waits until the leader among minato's pods
+// has filled them in. This proves that the leader is able to keep them up to date.
 func (p minatoProvider) addSlices(ctx context.Context) error {
 	for _, svc := range p.Services {
 		api := p.Client.DiscoveryV1().EndpointSlices(svc.Namespace)
@@ -214,11 +212,11 @@ func (p minatoProvider) addSlices(ctx context.Context) error {
 	})
 }
 
-// drainEndpoints takes over the EndpointSlices from the leader of minato's pods, and marks their endpoints as
-// terminating. It deletes the slices once proxies and load balancers have had time to notice.
+// drainEndpoints marks minato's pods as terminating in the Services of ingress-nginx. It deletes their EndpointSlices
+// once Service proxies and load balancers have had time to notice.
 func (p minatoProvider) drainEndpoints(ctx context.Context) error {
 	markTerminating := func(slice *discoveryv1.EndpointSlice) {
-		// The leader only updates slices that it manages, so changing the manager freezes the endpoints.
+		// Change the managed-by label, so that minato's leader pod stops updating the slice.
 		metav1.SetMetaDataLabel(&slice.ObjectMeta, discoveryv1.LabelManagedBy, fieldManager)
 		// Drop the endpoints that do not serve, or all of them if minato has been uninstalled.
 		slice.Endpoints = slices.DeleteFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {

@@ -30,8 +30,8 @@ func (p nginxProvider) controllerPods() controllerPods {
 	}
 }
 
-// startDeselected starts ingress-nginx. If it was stopped, the Services are first made to select no pods, so that the new
-// pods receive no connections yet.
+// startDeselected starts ingress-nginx. If ingress-nginx was stopped, its new pods are kept out of the Services, so
+// that they receive no connections yet.
 func (p nginxProvider) startDeselected(ctx context.Context) error {
 	if p.Nginx.Stopped {
 		if err := p.deselectPods(ctx); err != nil {
@@ -48,12 +48,12 @@ func (p nginxProvider) start(ctx context.Context) error {
 		p.restoreWebhooks, p.awaitPropagation)
 }
 
-// stop removes the ingress-nginx pods from the Services, and only then terminates them. nginx stops listening
-// immediately, while the nodes' proxies would still send it connections.
+// stop removes the ingress-nginx pods from the Services, and only then terminates them. In the opposite order, the
+// nodes would still send connections to an nginx that has stopped listening.
 func (p nginxProvider) stop(ctx context.Context) error {
 	p.logClassf("stopping ingress-nginx")
-	return runSteps(ctx, p.ignoreWebhookFailures, p.drainEndpoints, p.addPlaceholderPods, p.stopPods, p.deletePlaceholderPods,
-		p.reselectPods)
+	return runSteps(ctx, p.ignoreWebhookFailures, p.drainEndpoints, p.addPlaceholderPods,
+		p.stopPods, p.deletePlaceholderPods, p.reselectPods)
 }
 
 func (p nginxProvider) ignoreWebhookFailures(ctx context.Context) error {
@@ -103,13 +103,15 @@ func hasReadySelectedEndpoint(endpointSlices []discoveryv1.EndpointSlice) bool {
 	return slices.ContainsFunc(slicesManagedBy(endpointSlices, model.SelectorController), hasReadyEndpoint)
 }
 
-// drainEndpoints removes the ingress-nginx pods from the Services, but keeps them as terminating endpoints for a while.
-// With traffic policy Local, a node without a minato pod uses them until the load balancer stops sending it traffic.
+// drainEndpoints turns the ingress-nginx pods into terminating endpoints for a while, and then removes them from the
+// Services. The delay is for externalTrafficPolicy Local: a node without a minato pod needs the old endpoints until the
+// external load balancer stops sending traffic to that node.
 func (p nginxProvider) drainEndpoints(ctx context.Context) error {
 	isNonEmpty := func(slice discoveryv1.EndpointSlice) bool { return len(slice.Endpoints) > 0 }
 	noneStays := func(discoveryv1.Endpoint) bool { return false }
 
-	// Copy the endpoints into EndpointSlices of this package. Copies from an interrupted run count as endpoints too.
+	// Copy the endpoints into temporary EndpointSlices. If an interrupted run has left such copies, they must be drained
+	// too.
 	var hasEndpoints bool
 	preserve := func(svc *corev1.Service, endpointSlices []discoveryv1.EndpointSlice) error {
 		selected := slicesManagedBy(endpointSlices, model.SelectorController)
@@ -140,7 +142,6 @@ func (p nginxProvider) startPods(ctx context.Context) error {
 		return p.patchDeployment(ctx, d, releaseManagedFields)
 	}
 
-	// Otherwise ingress-nginx is a DaemonSet.
 	api := p.Client.AppsV1().DaemonSets(p.nginxNamespace())
 	name := p.Nginx.GetName()
 	if _, err := patchObject(ctx, p.env, api, name, resumeDaemonSet); err != nil {
@@ -189,9 +190,9 @@ func (p nginxProvider) stopPods(ctx context.Context) (err error) {
 // placeholderLabel marks the placeholder pods, which are never scheduled. Its value is the Ingress class.
 const placeholderLabel = "minato.io/placeholder"
 
-// addPlaceholderPods creates an unschedulable copy of each ingress-nginx pod, to keep the address in the status of the
-// Ingresses. ingress-nginx removes that address on shutdown unless another pod has the same labels, and external-dns
-// would then delete the DNS records.
+// addPlaceholderPods creates a never-scheduled copy of each ingress-nginx pod. On shutdown, ingress-nginx clears the
+// address in the status of the Ingresses, unless it finds another pod with its labels. If the address were cleared,
+// external-dns would delete the DNS records.
 func (p nginxProvider) addPlaceholderPods(ctx context.Context) error {
 	if p.Nginx.Flags.HasBool("update-status", false) || p.Nginx.Flags.HasBool("update-status-on-shutdown", false) {
 		return nil
@@ -216,7 +217,7 @@ func (p nginxProvider) addPlaceholderPods(ctx context.Context) error {
 
 // buildPlaceholderPod returns a pod with the labels of original and a scheduling gate that keeps it from running.
 func (p nginxProvider) buildPlaceholderPod(original *corev1.Pod) *corev1.Pod {
-	// The owner keeps the pod from being adopted by the workload whose labels it has.
+	// Without an owner, the ReplicaSet or DaemonSet of ingress-nginx would adopt the pod because of its labels.
 	owner := metav1.OwnerReference{
 		APIVersion: "v1",
 		Kind:       "Service",

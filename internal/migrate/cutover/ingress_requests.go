@@ -44,8 +44,8 @@ type httpComparison struct {
 	from, to controllerPods
 }
 
-// probeURLs returns an HTTP and an HTTPS URL for the first path of each Ingress rule. It skips hosts that fail closed
-// after a forced switch.
+// probeURLs returns an HTTP and an HTTPS URL for the first path of each Ingress rule. It skips the hosts of Ingresses
+// that minato is known to answer with 503, which the user has accepted with --force.
 func (c httpComparison) probeURLs() (urls []string) {
 	var failClosed []string
 	if check := c.cluster.TakeOverChecks[c.Class]; check != nil {
@@ -96,7 +96,9 @@ func firstLiteralPath(rule networkingv1.IngressRule) string {
 var errNoReadyPod = errors.New("no pod is ready")
 
 // sendRequests requests each URL from one ready pod of server, and returns the status codes by URL.
-func (c httpComparison) sendRequests(ctx context.Context, server controllerPods, urls []string) (map[string]int, error) {
+func (c httpComparison) sendRequests(
+	ctx context.Context, server controllerPods, urls []string,
+) (map[string]int, error) {
 	if server.selector == nil {
 		return nil, errNoReadyPod
 	}
@@ -128,9 +130,9 @@ func (c httpComparison) sendRequests(ctx context.Context, server controllerPods,
 	return statuses, group.Wait()
 }
 
-// recordBaseline stores the old controller's responses in entry, unless an interrupted run has already done so. A
-// revert continues without them if the requests fail, because minato may be broken. So does a switch from a stopped
-// ingress-nginx.
+// recordBaseline stores the old controller's HTTP status codes in entry, unless an interrupted run has already done so.
+// If the requests fail, the migration stops. It continues unverified in two cases: in a revert, where minato may be
+// broken, and if ingress-nginx was already stopped.
 func (c httpComparison) recordBaseline(ctx context.Context, entry *journalEntry) error {
 	if c.ProbeHTTP == nil || entry.Answers != nil {
 		return nil
@@ -180,9 +182,11 @@ func (c httpComparison) verifyResponses(ctx context.Context, entry *journalEntry
 	return c.verifier.reportVerification(subject, "request", regressions)
 }
 
-// isWorseStatus reports whether a change of HTTP status is a regression. A new 5xx or missing response always is. In a
-// switch, so is a different status class, or any change from a 4xx, which could mean that access was opened up. A
-// revert accepts those changes, because ingress-nginx is the reference.
+// isWorseStatus reports whether a change of HTTP status is a regression. A new 5xx or timeout always is one.
+//
+// A switch to minato is stricter. It also rejects a change of status class, as from 200 to 302, and any change of a
+// 4xx, which could mean that access control was lost. A revert accepts both, because ingress-nginx defines the correct
+// response.
 func isWorseStatus(direction Direction, before, after int) bool {
 	failed := func(status int) bool { return status == 0 || status >= http.StatusInternalServerError }
 	switch {

@@ -13,11 +13,12 @@ import (
 	"minato/internal/migrate/preflight"
 )
 
-// journalEntry records the state before a migration, until the migration is finished or rolled back. The values that a
-// revert restores are kept in annotations instead, so that they are written atomically with their object.
+// journalEntry records the state from before a migration, so that the migration can be resumed or rolled back. The
+// original values of changed objects, such as replica counts, are not kept here. They are in an annotation on each
+// object, which is written atomically with the change.
 type journalEntry struct {
 	Direction Direction `json:"direction"`
-	// Components and Classes are the arguments of the whole run. They are used to tell the user how to resume it.
+	// Components and Classes are the user's command-line arguments, kept to print the command that resumes the run.
 	Components []preflight.Component `json:"components"`
 	Classes    []string              `json:"classes,omitempty"`
 
@@ -27,7 +28,7 @@ type journalEntry struct {
 	FromServed    bool           `json:"fromServed"`        // whether the old provider was serving
 	ToServed      bool           `json:"toServed"`          // whether the new provider was already serving
 	AddonDisabled bool           `json:"addonDisabled"`     // whether the kubeadm add-on was disabled
-	Agents        []dnsRoute     `json:"agents,omitempty"`  // routes of the DNS Services that pointed at the agents
+	Agents        []dnsRoute     `json:"agents,omitempty"`  // DNS Services that sent their queries to the agents
 	// Down lists, by node, the BGP peers that had no session before the migration. It is nil if that is unknown.
 	Down map[string][]string `json:"down,omitzero"`
 }
@@ -55,7 +56,7 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 			ToServed:      p.to.wasServing,
 			Agents:        p.agentDNSRoutes,
 			AddonDisabled: addonSettings(j).isDisabled(unit.component),
-			Down:          entry.Down, // keep this from an interrupted opposite migration, which may have left sessions down
+			Down:          entry.Down, // an interrupted run in the other direction may have closed more sessions
 		}
 	}
 
@@ -74,8 +75,8 @@ func (j journal) beginEntry(ctx context.Context, unit migrationUnit, p plan) (*j
 	return entry, j.addUninstallGuard(ctx, unit)
 }
 
-// isReversible reports whether a switch has an old provider to go back to. If not, the uninstall guard is only added
-// once the switch has succeeded, because no revert could remove it after a failure.
+// isReversible reports whether a switch has an old provider to go back to. If there is none, `helm uninstall` is
+// blocked only after the switch has succeeded: after a failed switch, no revert could lift the block.
 func isReversible(p plan, entry *journalEntry) bool {
 	return entry.FromServed || p.runNodeByNode != nil
 }
@@ -90,8 +91,8 @@ func (j journal) finishEntry(ctx context.Context, unit migrationUnit, p plan, en
 	return j.removeEntry(ctx, unit, j.Direction == Revert)
 }
 
-// saveEntry writes a unit's entry to the journal. For the proxy it also records minato's image, which a revert needs
-// for the cleanup if minato has been uninstalled.
+// saveEntry writes a unit's entry to the journal. For the proxy it also saves the name of minato's image, so that a
+// revert can run its cleanup pods even after minato was uninstalled.
 func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journalEntry) error {
 	text, err := json.Marshal(entry)
 	if err != nil {
@@ -106,8 +107,8 @@ func (j journal) saveEntry(ctx context.Context, unit migrationUnit, entry *journ
 	})
 }
 
-// removeEntry removes a unit's entry from the journal. Set removeGuard if minato no longer serves the unit. The
-// uninstall guard and the proxy's recorded image are then removed too.
+// removeEntry removes a unit's entry from the journal. Set removeGuard if minato no longer serves the unit. That lifts
+// the unit's block on `helm uninstall` and, for the proxy, deletes the saved image name.
 func (j journal) removeEntry(ctx context.Context, unit migrationUnit, removeGuard bool) error {
 	if removeGuard {
 		if err := j.removeUninstallGuard(ctx, unit); err != nil {

@@ -34,7 +34,7 @@ func (p *proxyWorkload) resyncKubeProxy(ctx context.Context) error {
 		err := p.retry(ctx, "create EndpointSlice "+slice.Name, func() error {
 			_, err := api.Create(ctx, slice, metav1.CreateOptions{})
 			if apierrors.IsAlreadyExists(err) {
-				return nil // created for another node; deleting it triggers a sync too
+				return nil // a concurrent call created it; the deletion below still triggers a sync
 			}
 			return err
 		})

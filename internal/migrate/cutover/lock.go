@@ -39,7 +39,7 @@ func (l migrationLock) acquireAndRenew(ctx context.Context) (_ context.Context, 
 
 	lockedCtx, cancelLocked := context.WithCancelCause(ctx)
 
-	// Keep renewing after ctx is canceled, because the nodes in progress are still finished then.
+	// Keep renewing after ctx is canceled, because an interrupted run still finishes the nodes that it is working on.
 	renewCtx, stopRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	renewDone := make(chan struct{})
 	go func() { // exits when unlock is called
@@ -70,8 +70,8 @@ func (l migrationLock) releaseLease(ctx context.Context, holder string) {
 
 func leaseHolder(lease *coordinationv1.Lease) string { return ptr.Deref(lease.Spec.HolderIdentity, "") }
 
-// acquireLease creates the Lease, or takes over one that is not renewed for leaseDuration. It watches for renewals
-// instead of comparing timestamps, because the clocks of two users can differ.
+// acquireLease creates the Lease, or takes over a Lease that nobody renews for leaseDuration. It waits that long
+// instead of comparing the renewal time with the local clock, because the holder's clock may differ.
 func (l migrationLock) acquireLease(ctx context.Context, holder string) error {
 	api := l.Client.CoordinationV1().Leases(preflight.SystemNamespace)
 	spec := coordinationv1.LeaseSpec{HolderIdentity: &holder, RenewTime: ptr.To(metav1.NowMicro())}

@@ -115,9 +115,10 @@ func (p *trafficVerifier) recordBaseline(ctx context.Context, entry *journalEntr
 	return err
 }
 
-// probeBaseline returns the probe results before a migration, or nil if the migration is not verified. A revert
-// continues without results, because the cluster may be too broken for the probes. A switch accepts some failed probes
-// only if it is forced or isRepair is true, which means that the old provider is not serving.
+// probeBaseline runs the probes before a migration. It returns nil if the migration will not be verified. That includes
+// a revert whose probes cannot run, because the cluster may be broken.
+//
+// A switch needs all probes to pass, unless it is forced or isRepair says that the old provider is already down.
 func (p *trafficVerifier) probeBaseline(ctx context.Context, nodes []string, isRepair bool) (*verify.Report, error) {
 	if p.StartProbes == nil {
 		return nil, nil
@@ -135,7 +136,7 @@ func (p *trafficVerifier) probeBaseline(ctx context.Context, nodes []string, isR
 		result, err = prober.Probe(ctx)
 	}
 
-	// Reject results that could not show what the migration breaks.
+	// A probe that fails already cannot show what the migration breaks.
 	passed := result.WithVerdict(verify.Passed)
 	failed := result.WithVerdict(verify.Failed)
 	switch {
@@ -168,8 +169,8 @@ func (p *trafficVerifier) verifyAll(ctx context.Context, entry *journalEntry, su
 	})
 }
 
-// verifyDNS queries one DNS pod directly, and fails if any result is worse than before the migration. Through the
-// Service, the other pods would hide its failures.
+// verifyDNS fails if one DNS pod answers worse than DNS did before the migration. It queries the pod's IP, because
+// behind the Service, healthy pods would hide this pod's failures.
 func (p *trafficVerifier) verifyDNS(ctx context.Context, entry *journalEntry, pod *corev1.Pod) error {
 	return p.compareWithBaseline(ctx, entry, "pod "+pod.Name, func(prober Prober) ([]verify.Difference, error) {
 		addr, err := netip.ParseAddr(pod.Status.PodIP)
@@ -195,7 +196,7 @@ func (p *trafficVerifier) compareWithBaseline(ctx context.Context, entry *journa
 
 	prober, err := p.startProber(ctx, entry.Nodes)
 	if err != nil && p.Direction == Revert && ctx.Err() == nil {
-		// The baseline is from an interrupted run, and the probe pods no longer start.
+		// An interrupted run recorded the baseline, but now the probe pods do not start. A revert must go on anyway.
 		p.logf("warning: the revert is not verified: %v", err)
 		entry.Before = nil
 		return nil
@@ -211,8 +212,8 @@ func (p *trafficVerifier) compareWithBaseline(ctx context.Context, entry *journa
 
 	var regressions []string
 	for _, d := range differences {
-		// Losing the client's source IP is a regression, because NetworkPolicies and allowlists depend on it. A revert
-		// accepts it, because kube-proxy is the reference.
+		// In a switch, losing the client's source IP is a regression, because NetworkPolicies and allowlists depend on that
+		// IP. A revert accepts whatever kube-proxy does.
 		lostSource := p.Direction == Switch && d.Before.Source == verify.SourceClient && d.After.Source != d.Before.Source
 		if d.IsRegression() || lostSource {
 			regressions = append(regressions, "  "+d.String())
@@ -223,8 +224,8 @@ func (p *trafficVerifier) compareWithBaseline(ctx context.Context, entry *journa
 	return p.reportVerification(subject, "probe", regressions)
 }
 
-// reportVerification returns an error that lists the regressions, or logs success if there are none. noun is the word
-// by which they are counted: "probe" or "request".
+// reportVerification returns an error that lists the regressions, or logs success if there are none. The error counts
+// them with noun, as in "2 probes" or "1 request".
 func (p *trafficVerifier) reportVerification(subject, noun string, regressions []string) error {
 	if len(regressions) > 0 {
 		return fmt.Errorf("%s is worse than before in %s:\n%s", subject, plural.Count(len(regressions), noun),

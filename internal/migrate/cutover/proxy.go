@@ -15,8 +15,8 @@ import (
 	"minato/internal/sys/wake"
 )
 
-// kubeProxyWarmUpDelay is how long kube-proxy is given to write all its rules. awaitServing can only tell that it has
-// started to write them.
+// kubeProxyWarmUpDelay is how long kube-proxy is given to write all its rules. A fixed delay is needed because only the
+// appearance of its first rules can be detected.
 const kubeProxyWarmUpDelay = 10 * time.Second
 
 // planProxy returns the plan for migrating between kube-proxy and the agents, or an error if the target is missing.
@@ -55,7 +55,7 @@ func (m *migrator) planProxy() (plan, error) {
 		return plan{}, err
 	}
 
-	// A revert assumes that a kube-proxy without a DaemonSet runs in some other way.
+	// If kube-proxy has no DaemonSet, a revert assumes that it is already running, for example as static pods.
 	kubeProxyServed := preflight.AnyRunning(kubeProxy.sets) || (len(kubeProxy.sets) == 0 && m.Direction == Revert)
 	agentsServed := slices.ContainsFunc(agents.sets, cluster.AgentsServeProxy)
 	p := plan{setDNSRoutes: skipDNSRoutes}
@@ -85,8 +85,9 @@ func (m *migrator) planProxy() (plan, error) {
 	return p, nil
 }
 
-// reorderForDeadAgents moves the proxy to the front of a revert that includes DNS if some agents are dead. Their stale
-// rules take precedence over kube-proxy's, and would keep sending queries to the DNS pods that the revert replaces.
+// reorderForDeadAgents makes a revert restore kube-proxy before CoreDNS if some agents are dead. The stale rules of a
+// dead agent take precedence over kube-proxy's. They would keep sending queries to minato's DNS pods after these are
+// gone.
 func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]preflight.Component, error) {
 	cluster := m.cluster
 	deadNodes := slices.DeleteFunc(readyNodes(cluster.Nodes), func(node string) bool { return !m.isAgentDead(node) })
@@ -100,7 +101,7 @@ func (m *migrator) reorderForDeadAgents(order []preflight.Component) ([]prefligh
 		return order, nil
 	}
 
-	// In a revert the proxy comes last, so any other last component means that the proxy is not being reverted.
+	// A revert normally handles the proxy last. If another component is last, the user is not reverting the proxy.
 	last := len(order) - 1
 	if order[last] != preflight.Proxy {
 		if m.Force {
@@ -150,7 +151,8 @@ func (m *migrator) checkProxyTarget(agents *proxyWorkload) error {
 		return errors.New("minato is not installed, so its image for the cleanup is unknown; name it with --image")
 	}
 
-	// A revert removes the proxy with a --components flag in the command. The same flag in the args would win.
+	// To keep the agents running without the proxy, a revert adds --components to their container command. That has no
+	// effect if the container args, which come later, have the same flag.
 	if len(agents.keptComponents) > 0 {
 		container := corev1.Container{Args: agents.sets[0].Spec.Template.Spec.Containers[0].Args}
 		if _, found := preflight.ContainerFlag(&container, "components"); found {
@@ -225,7 +227,7 @@ func (p *proxyWorkload) stop(ctx context.Context) error {
 		return err
 	}
 
-	// Make the stop permanent, so that the node labels can go. Binding the pods to a missing node stops a DaemonSet.
+	// Stop the DaemonSet on all nodes by setting a nodeName that no node has. The node labels are then no longer needed.
 	err := p.patchDaemonSets(ctx, func(d *appsv1.DaemonSet) error {
 		if len(p.keptComponents) == 0 {
 			d.Spec.Template.Spec.NodeName = preflight.StoppedNodeName
@@ -269,7 +271,6 @@ func (p *proxyWorkload) stopOnAllNodes(ctx context.Context) error {
 	return p.stopOnNodes(ctx, remaining)
 }
 
-// stopOnNodes removes the proxy and its rules from the given nodes.
 func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 	if len(nodes) == 0 {
 		return nil
@@ -296,7 +297,7 @@ func (p *proxyWorkload) stopOnNodes(ctx context.Context, nodes []string) error {
 
 // stopOnNode waits until the other proxy serves a node, and then removes this proxy and its rules from the node.
 func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
-	// errImagePull means that the node cannot run temporary pods. That is tolerated if no agent runs there either.
+	// A node that cannot pull the image runs no temporary pods. Continue without them if it has no running agent either.
 	err := p.otherProxy.awaitServing(ctx, node)
 	canSkipPods := errors.Is(err, errImagePull) && !p.cluster.MinatoPods.HasRunningAgent(node)
 	if err != nil && !canSkipPods {
@@ -318,8 +319,8 @@ func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
 		}
 	}
 
-	// Remove the rules, unless err still holds the image pull error from above. Only the agents' rules may be left behind;
-	// they are reported at the end of the revert.
+	// Remove the rules with a temporary pod, unless the node cannot pull the image. In that case an agent's rules stay,
+	// and are reported at the end of the revert. For kube-proxy's rules, it is an error.
 	if err == nil {
 		err = p.cleaner.runCleanupPod(ctx, node, p.cleanupFlag)
 	}
@@ -337,8 +338,9 @@ func (p *proxyWorkload) stopOnNode(ctx context.Context, node string) error {
 	return p.awaitPod(ctx, node) // the agent restarts with its remaining components
 }
 
-// awaitServing waits until the proxy forwards connections on a node. For an agent, readiness is enough. kube-proxy has
-// no readiness probe, and the agent occupies its health port, so a temporary pod checks for its rules.
+// awaitServing waits until the proxy forwards connections on a node. An agent does so once its pod is ready. For
+// kube-proxy, a temporary pod looks for its rules, because kube-proxy has no readiness probe and its health port is
+// still held by the agent.
 func (p *proxyWorkload) awaitServing(ctx context.Context, node string) error {
 	if err := p.awaitPod(ctx, node); err != nil {
 		return err

@@ -28,7 +28,6 @@ const propagationDelay = 5 * time.Second
 // leavingSliceSuffix is the name suffix of the EndpointSlices that copyLeavingEndpoints creates.
 const leavingSliceSuffix = "-leaving"
 
-// sleepForPropagation sleeps for propagationDelay. It is meant as a step for runSteps.
 func sleepForPropagation(ctx context.Context) error {
 	return wake.Sleep(ctx, propagationDelay)
 }
@@ -47,8 +46,8 @@ func (r dnsRoute) applyTo(svc *corev1.Service) {
 	svc.Spec.TrafficDistribution = r.Distribution
 }
 
-// selectDNSPods points a Service at all pods with the cluster DNS label, if it selects the agents or only minato's DNS
-// pods. Other Services are left unchanged.
+// selectDNSPods gives a DNS Service its normal selector, k8s-app=kube-dns. It changes only a Service that selects the
+// agents, or that selects minato's DNS pods alone.
 func selectDNSPods(svc *corev1.Service) {
 	switch {
 	case preflight.SelectsAgents(svc):
@@ -68,7 +67,8 @@ func selectOnlyMinato(svc *corev1.Service) {
 	svc.Spec.Selector[preflight.NameLabel] = preflight.DNSName
 }
 
-// setRoutes applies agentRoutes to the DNS Services that they name, and points all other DNS Services at the DNS pods.
+// setRoutes sets the selector and ports of every DNS Service. A Service that is listed in agentRoutes gets the values
+// from there. Any other Service is pointed at the DNS pods.
 func (d dnsMigration) setRoutes(ctx context.Context, agentRoutes []dnsRoute) error {
 	for _, s := range d.cluster.DNSServices() {
 		change := selectDNSPods
@@ -141,9 +141,9 @@ func (d dnsMigration) awaitEndpoint(ctx context.Context, service string, podLabe
 	})
 }
 
-// rerouteService changes the selector of a DNS Service without dropping responses. Endpoints that are no longer
-// selected stay for a while as terminating endpoints, in EndpointSlices of this package. Proxies send them no new
-// queries, but keep their existing flows.
+// rerouteService changes the selector of a DNS Service without dropping responses. The deselected pods stay for a while
+// as terminating endpoints, in temporary EndpointSlices. The Service proxies send these pods no new queries, but keep
+// their existing UDP flows.
 func (d dnsMigration) rerouteService(ctx context.Context, name string, change func(*corev1.Service)) error {
 	before, err := d.getService(ctx, name)
 	if err != nil {
@@ -167,7 +167,7 @@ func (d dnsMigration) rerouteService(ctx context.Context, name string, change fu
 		}
 	}
 
-	// Delete the copies even if the Service is unchanged, because an interrupted run may have left some.
+	// Delete the temporary EndpointSlices even if the Service is unchanged: an interrupted run may have left some.
 	return d.retry(ctx, "release the old endpoints of Service "+name, func() error {
 		return d.deleteLeavingSlices(ctx, name)
 	})
@@ -198,8 +198,7 @@ func (d dnsMigration) deleteLeavingSlices(ctx context.Context, service string) e
 	return nil
 }
 
-// preserveLeavingEndpoints takes the new version of a Service, and finds the endpoints that it no longer selects. It
-// keeps them as terminating endpoints.
+// preserveLeavingEndpoints keeps, as terminating endpoints, the pods that the new selector in next will drop.
 func (d dnsMigration) preserveLeavingEndpoints(ctx context.Context, next *corev1.Service) error {
 	stays, podsErr := d.endpointMatcher(ctx, next.Spec.Selector)
 	endpointSlices, err := listEndpointSlices(ctx, d.env, preflight.SystemNamespace, next.Name)
@@ -224,8 +223,8 @@ func sliceMeta(svc *corev1.Service, name, manager string) metav1.ObjectMeta {
 	}
 }
 
-// copyLeavingEndpoints copies the serving endpoints for which stays returns false into new EndpointSlices managed by
-// this package, and marks them as terminating.
+// copyLeavingEndpoints copies the endpoints that are about to leave a Service into temporary EndpointSlices, and marks
+// the copies as terminating. It skips endpoints that are not serving, and those that stay in the Service.
 func copyLeavingEndpoints(ctx context.Context, env *env, svc *corev1.Service, sources []discoveryv1.EndpointSlice,
 	stays func(discoveryv1.Endpoint) bool) error {
 	for _, slice := range sources {

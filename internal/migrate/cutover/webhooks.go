@@ -18,11 +18,12 @@ import (
 	"minato/internal/source/kube"
 )
 
-// webhookEditor relaxes and restores the admission and conversion webhooks served by the workloads that a migration stops.
+// webhookEditor keeps the API server from depending on the webhooks of MetalLB and ingress-nginx while they are
+// stopped, and restores the webhooks afterwards.
 type webhookEditor struct{ *env }
 
-// patchAdmission applies change to the validating webhooks whose Service satisfies isBackend. change receives and
-// returns the names of the webhooks that a switch has modified; that list is stored in savedStateAnnotation.
+// patchAdmission applies change to each validating webhook whose Service satisfies isBackend. An annotation lists the
+// webhooks that a switch has modified. change receives that list, and returns the updated one.
 func (h webhookEditor) patchAdmission(ctx context.Context, isBackend func(*corev1.Service) bool,
 	change func(w *admissionv1.ValidatingWebhook, changed []string) []string) error {
 	isAffected := func(w admissionv1.ValidatingWebhook) bool {
@@ -119,7 +120,6 @@ func disableConversionWebhook(crd *unstructured.Unstructured) error {
 	return unstructured.SetNestedStringMap(crd.Object, map[string]string{"strategy": "None"}, "spec", "conversion")
 }
 
-// restoreConversionWebhook undoes disableConversionWebhook.
 func restoreConversionWebhook(crd *unstructured.Unstructured) error {
 	text, changed := crd.GetAnnotations()[savedStateAnnotation]
 	if !changed {
