@@ -14,9 +14,9 @@ import (
 // podSecurityEnforceLabel is the namespace label that sets the enforced Pod Security level.
 const podSecurityEnforceLabel = "pod-security.kubernetes.io/enforce"
 
-// dryRunAgentPod creates a hostNetwork pod as a dry run and returns the API server's error, if any. Talos and RKE2 set
-// the default Pod Security level in a file, so only a dry run reveals it. If minato's namespace does not exist yet, the
-// dry run uses another namespace that has the default level.
+// dryRunAgentPod asks the API server whether it would admit a hostNetwork pod. Only a dry run can tell, because Talos
+// and RKE2 set the default Pod Security level in a file. If minato's namespace does not exist yet, the dry run uses
+// another namespace that has the default level.
 func dryRunAgentPod(ctx context.Context, client kubernetes.Interface) error {
 	candidates := []string{InstallNamespace, corev1.NamespaceNodeLease, metav1.NamespacePublic, metav1.NamespaceDefault}
 	for _, name := range candidates {
@@ -27,7 +27,7 @@ func dryRunAgentPod(ctx context.Context, client kubernetes.Interface) error {
 		if err != nil {
 			return err
 		}
-		// A substitute namespace with a level of its own says nothing about the default level.
+		// Another namespace can stand in for minato's only if it does not override the default Pod Security level.
 		if name != InstallNamespace && namespace.Labels[podSecurityEnforceLabel] != "" {
 			continue
 		}

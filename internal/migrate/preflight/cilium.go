@@ -39,8 +39,8 @@ func (c *Cluster) ciliumReplacesProxy(d *appsv1.DaemonSet) bool {
 	return slices.Contains([]string{"true", "strict", "probe"}, c.ciliumSetting(d, "kube-proxy-replacement"))
 }
 
-// ciliumAllocatesLBIPs reports whether Cilium's LB IPAM owns the LoadBalancer Services without a class. As soon as it has a
-// pool, it removes all other addresses from those Services.
+// ciliumAllocatesLBIPs reports whether Cilium's LB IPAM assigns the addresses of LoadBalancer Services without a class.
+// As soon as Cilium has a pool, it removes any address that others have assigned to those Services.
 func (c *Cluster) ciliumAllocatesLBIPs(d *appsv1.DaemonSet) bool {
 	return len(c.CustomObjects[ciliumPools]) > 0 && c.ciliumSetting(d, "enable-lb-ipam") != "false" &&
 		cmp.Or(c.ciliumSetting(d, "default-lb-service-ipam"), "lbipam") == "lbipam"
@@ -63,7 +63,7 @@ func checkCilium(c *checker) {
 		if c.ciliumAllocatesLBIPs(d) {
 			checkCiliumPools(c, d)
 		}
-		// checkOtherProxies reports a Cilium that replaces kube-proxy.
+		// A Cilium that replaces kube-proxy gets its finding from checkOtherProxies.
 		if c.ciliumReplacesProxy(d) {
 			continue
 		}
@@ -97,7 +97,8 @@ func checkCiliumPools(c *checker, d *appsv1.DaemonSet) {
 	if !c.ciliumServesIngressService() {
 		c.addFinding(Differs, Ingress, "cilium-pools",
 			"no enabled pool of Cilium has a serviceSelector that matches Service "+
-				ingressWorkloadName+", so it gets no address", "set ingress.service.labels in the chart's values to the labels that a "+
+				ingressWorkloadName+", so it gets no address",
+			"set ingress.service.labels in the chart's values to the labels that a "+
 				"pool selects. A Gateway takes them in spec.infrastructure.labels")
 	}
 

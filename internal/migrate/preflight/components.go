@@ -47,7 +47,7 @@ func buildOverview(c *Cluster) report.Overview {
 	for _, assess := range assessors {
 		status := report.ClusterComponent{ServedBy: []string{}}
 		assess(c, &status)
-		if !c.isFullyRead() { // a provider may be among the unread objects
+		if !c.isFullyRead() { // with objects unread, an apparent outage may not be real
 			status.Outages = nil
 		}
 		overview.Components = append(overview.Components, status)
@@ -121,7 +121,7 @@ func assessProxy(c *Cluster, status *report.ClusterComponent) {
 	kubeProxies := c.KubeProxies()
 	var nodesWithoutProxy []string
 	for _, n := range filterItems(c.Nodes, func(n *corev1.Node) bool { return NeedsProxy(n) && IsNodeReady(n) }) {
-		// The DaemonSet's status counts too, because its pods may be in a namespace that was not read.
+		// A fully ready DaemonSet covers the node even if no pod was seen, because its namespace may not have been read.
 		coversNode := func(d *appsv1.DaemonSet) bool {
 			return !IsStopped(d) && SchedulesOnNode(d, n) && d.Status.NumberReady >= max(1, d.Status.DesiredNumberScheduled)
 		}
@@ -181,7 +181,7 @@ func assessDNS(c *Cluster, status *report.ClusterComponent) {
 			}
 		}
 
-		if !served && (c.Distribution() != GKE || c.MinatoServesDNS()) { // Cloud DNS needs no pods
+		if !served && (c.Distribution() != GKE || c.MinatoServesDNS()) { // on GKE, Cloud DNS may answer without any pods
 			status.AddOutage("Service "+namespacedName(s)+" has no ready endpoint, so DNS is down; it selects {"+
 				labels.Set(s.Spec.Selector).String()+"}", dnsOutageAdvice(c, s))
 		}
@@ -189,16 +189,16 @@ func assessDNS(c *Cluster, status *report.ClusterComponent) {
 	slices.Sort(status.ServedBy)
 }
 
-// danglingClusterDNS returns the kubelets' clusterDNS address if it is in the Service range but no Service has it, and
-// "" otherwise. An address outside that range belongs to a node-local cache.
+// danglingClusterDNS returns the kubelets' clusterDNS address if no Service has that ClusterIP, and "" otherwise. It
+// ignores an address outside the Service range, which belongs to a node-local DNS cache.
 func danglingClusterDNS(c *Cluster) string {
 	addr := kubeadmNetwork(c).clusterDNS
 	if !addr.IsValid() || len(c.daemonSetsOf("node-cache")) > 0 {
 		return ""
 	}
 
-	// Approximate the Service range by all addresses that differ from addr only in the last byte. kubeadm gives the API
-	// server the first address of the range and DNS the tenth, so both are in there.
+	// The Service range is unknown, so check whether any ClusterIP differs from addr only in the last byte. With kubeadm,
+	// the API server's does: it is the first address of the range, and DNS has the tenth.
 	serviceRange := netip.PrefixFrom(addr, addr.BitLen()-8)
 	inRange := false
 	for _, s := range c.Services {
@@ -219,7 +219,7 @@ func danglingClusterDNS(c *Cluster) string {
 
 // dnsOutageAdvice says how to repair a DNS Service that has no ready endpoint.
 func dnsOutageAdvice(c *Cluster, s *corev1.Service) string {
-	if c.MinatoServesDNS() && c.dnsServiceMismatch(s) != "" { // a switch would refuse to run
+	if c.MinatoServesDNS() && c.dnsServiceMismatch(s) != "" { // do not advise a switch, which would reject this Service
 		return "give it the selector " + model.DNSSelector + " and the targetPort 53"
 	}
 	if d := c.MinatoDNS(); d != nil && hasReadyPod(d) {

@@ -98,8 +98,8 @@ func usedClasses(c *Cluster) []string {
 	return slices.Sorted(maps.Keys(used))
 }
 
-// readyProxiesByClass returns the names of the ready proxies for each class of minato or ingress-nginx. A class without
-// a ready proxy maps to nil. Classes of other controllers are absent.
+// readyProxiesByClass maps each Ingress class of minato or ingress-nginx to the programs that are ready to serve it,
+// such as "ingress-nginx". A class with nothing ready maps to nil. Classes of other controllers are absent.
 func readyProxiesByClass(c *Cluster) map[string][]string {
 	proxiesByClass := map[string][]string{}
 	// add creates the class's map entry even if the proxy is not ready.

@@ -20,7 +20,7 @@ import (
 // dnsConfig returns the Corefile and the additional files that minato's DNS server would read.
 func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 	main := m.Data(SystemNamespace, source.DNSConfigName)
-	if main == nil { // on RKE2, check the ConfigMap that the user will copy to this name
+	if main == nil { // RKE2 names the ConfigMap differently; the user copies it before the switch
 		main = m.Data(SystemNamespace, source.RKE2DNSConfigName)
 	}
 
@@ -31,8 +31,8 @@ func (m ConfigMaps) dnsConfig() *model.DNSConfig {
 	return config
 }
 
-// checkCorefile reports the Corefile directives that minato does not implement. Unless a directive is harmless, clients
-// would get different answers, so it blocks the migration until minato has replaced CoreDNS.
+// checkCorefile reports the Corefile directives that minato does not implement. A directive that affects the answers
+// blocks the switch. If minato has already replaced CoreDNS, the directive is only a warning.
 func checkCorefile(c *checker) {
 	config := c.ConfigMaps.dnsConfig()
 	if config.Corefile == "" && len(config.Custom) == 0 {
@@ -66,7 +66,7 @@ func checkCorefile(c *checker) {
 			finding.Level = level
 			finding.Advice = cmp.Or(warning.Advice, advice)
 		}
-		// If watching pods makes the warning go away, the generated install step resolves it by setting dns.watchPods.
+		// The warning may only mean that minato must watch pods. The printed install step then fixes it with dns.watchPods.
 		if !c.isMinatoInstalled() && !slices.Contains(parsedWithPods.Warnings, warning) {
 			finding.remedy = remedyReportSteps
 		}
@@ -117,9 +117,8 @@ func (c *Cluster) dnsWatchesPods() bool {
 	return slices.Contains(c.ConfigMaps.settingValues(d.Namespace, pod, flag), "true")
 }
 
-// coreDNSHasFile reports whether CoreDNS may be able to read a file that the Corefile names. Without a CoreDNS
-// Deployment, nothing shows that the file is missing. It then counts as present, unless it is the default hosts file or
-// minato already receives the queries.
+// coreDNSHasFile reports whether a file that the Corefile names may exist in CoreDNS's pods. If CoreDNS is not
+// installed, it assumes so, except for /etc/hosts and when minato already serves DNS.
 func (w *Workloads) coreDNSHasFile(file string) bool {
 	deployments := w.CoreDNS()
 	if len(deployments) == 0 {
@@ -130,8 +129,8 @@ func (w *Workloads) coreDNSHasFile(file string) bool {
 	})
 }
 
-// mayMountForeignFile reports whether a pod may get a file from a source that minato cannot read, that is, from anything but a
-// key of the DNS ConfigMaps.
+// mayMountForeignFile reports whether a CoreDNS pod may get a file from a source that minato cannot read. minato reads
+// only the keys of the DNS ConfigMaps.
 func mayMountForeignFile(pod *corev1.PodSpec, file string) bool {
 	container := cmp.Or(findContainer(pod, "coredns"), &pod.Containers[0])
 	if !path.IsAbs(file) {
@@ -160,7 +159,7 @@ func mayMountForeignFile(pod *corev1.PodSpec, file string) bool {
 			return true
 		}
 
-		// minato knows the files of a DNS ConfigMap by their keys, but not by the paths given in the volume's items.
+		// The volume's items may mount a ConfigMap key under another name, and minato knows only the key.
 		return slices.ContainsFunc(v.ConfigMap.Items, func(renamed corev1.KeyToPath) bool {
 			return path.Clean(renamed.Path) == path.Join(m.SubPath, relPath)
 		})

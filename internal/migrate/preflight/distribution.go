@@ -38,8 +38,8 @@ type distro struct {
 	matchesNode func(*corev1.Node) bool // reports whether a Node belongs to the distribution
 	readNetwork func(*Cluster) networkSettings
 
-	// stopProxyHint and startProxyHint tell users how to disable and enable a kube-proxy that a switch cannot stop. If
-	// stopProxyHint is empty, such a kube-proxy cannot be replaced.
+	// stopProxyHint and startProxyHint tell users how to turn kube-proxy off and on by hand, where the migration cannot do
+	// that through the API. An empty stopProxyHint means that the distribution offers no way to turn it off.
 	stopProxyHint, startProxyHint string
 	hasBuiltInProxy               func(*Cluster) bool // reports whether kube-proxy runs outside of pods
 	disablingDeletesConfig        bool                // disabling kube-proxy deletes its ConfigMap
@@ -47,16 +47,16 @@ type distro struct {
 	// label of kube-proxy or CoreDNS.
 	healthCheckCountsPods bool
 
-	// checkProxy and checkDNS report how the distribution manages kube-proxy and CoreDNS. If they are nil, the add-on
-	// manager's label decides.
+	// checkProxy and checkDNS report whether the distribution would restart a stopped kube-proxy or CoreDNS. If they are
+	// nil, the label addonmanager.kubernetes.io/mode=Reconcile is checked instead.
 	checkProxy       func(*checker, *appsv1.DaemonSet)
 	checkDNS         func(*checker, *appsv1.Deployment)
 	checkExtras      func(*checker)                // adds any other findings
 	extraConfigMap   string                        // ConfigMap in kube-system that findSkippedSteps needs
 	findSkippedSteps func(*Cluster) []report.Fault // finds manual steps that were skipped after a switch
 	addSteps         func(*Cluster, *migrationPlan)
-	// removeExcludeLabelHint explains how to remove the label that excludes a node from load balancers. It is set only if
-	// kubectl is not enough.
+	// removeExcludeLabelHint explains how to remove node.kubernetes.io/exclude-from-external-load-balancers from a node.
+	// It is set only if `kubectl label` is not enough.
 	removeExcludeLabelHint func(*Cluster) string
 }
 
@@ -108,8 +108,8 @@ func (c *Cluster) KubeProxyStartHint() string {
 	return cmp.Or(c.detectDistro().startProxyHint, "start kube-proxy with the tool that created the cluster")
 }
 
-// HealthCheckCountsPods reports whether the distribution's health check fails while a stopped kube-proxy or CoreDNS has
-// AppLabel.
+// HealthCheckCountsPods reports whether the distribution has a health check, such as `talosctl health`, that fails
+// while kube-proxy or CoreDNS is stopped but still has the label k8s-app.
 func (c *Cluster) HealthCheckCountsPods() bool { return c.detectDistro().healthCheckCountsPods }
 
 func (c *Cluster) removeExcludeLabelAdvice() string {
@@ -127,8 +127,8 @@ func (c *Cluster) networkSettings() networkSettings {
 	return kubeadmNetwork(c)
 }
 
-// defaultClusterDNS returns the tenth address of the Service range, the conventional ClusterIP for DNS. It counts from
-// the ClusterIP of default/kubernetes, which is the first. Without that Service it returns the zero Addr.
+// defaultClusterDNS returns the conventional ClusterIP for DNS: the tenth address of the Service range, such as
+// 10.96.0.10. It counts from the Service default/kubernetes, and returns the zero Addr if that Service is missing.
 func (c *Cluster) defaultClusterDNS() (addr netip.Addr) {
 	api := findItem(c.Services, func(s *corev1.Service) bool { return namespacedName(s) == "default/kubernetes" })
 	if api != nil {

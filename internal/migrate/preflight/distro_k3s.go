@@ -34,7 +34,7 @@ func k3sDistro() distro {
 		checkExtras:     checkTraefik,
 		addSteps:        addK3sSteps,
 		checkDNS: func(c *checker, _ *appsv1.Deployment) {
-			if !k3sDisables(c.Cluster, "coredns") { // its manifest has no replicas, so CoreDNS stays stopped
+			if !k3sDisables(c.Cluster, "coredns") { // k3s reapplies CoreDNS, but does not reset its replica count
 				c.addFinding(Differs, DNS, "managed", "`--disable=coredns` deletes the DNS Service and the Corefile, which minato "+
 					"needs too", "leave coredns enabled after the switch; k3s does not scale it up again")
 			}
@@ -89,8 +89,8 @@ func k3sDisables(c *Cluster, addon string) bool {
 	return slices.Contains(disabled, addon)
 }
 
-// k3sRunsProxy reports whether k3s runs its built-in kube-proxy. One server that enables it is enough, because an agent
-// node may take the setting from any server.
+// k3sRunsProxy reports whether k3s may run its built-in kube-proxy. That is so unless all servers disable it, because
+// worker nodes fetch the setting from any one server.
 func k3sRunsProxy(c *Cluster) bool {
 	servers := k3sServerArgs(c)
 	return len(servers) == 0 || slices.ContainsFunc(servers, func(words []string) bool {
@@ -144,7 +144,7 @@ func serviceLBsOnHTTPPorts(c *Cluster) (names []string) {
 	return names
 }
 
-// serviceLBUsesHTTPPorts reports whether ServiceLB needs ports 80 and 443 for a Service, or will when Traefik has started.
+// serviceLBUsesHTTPPorts reports whether ServiceLB holds host port 80 or 443, or will once Traefik has started.
 func serviceLBUsesHTTPPorts(c *Cluster) bool {
 	return len(serviceLBsOnHTTPPorts(c)) > 0 || (k3sEnables(c, "servicelb") && k3sEnables(c, "traefik"))
 }
@@ -212,7 +212,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 		}}
 	}
 
-	if plan.willSwitch(Proxy) { // the API does not show whether the agent nodes have restarted
+	if plan.willSwitch(Proxy) { // always ask for the restart: the API does not show whether it was done
 		plan.beforeSwitch = append(plan.beforeSwitch, agentSteps...)
 	}
 
@@ -241,7 +241,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 	if plan.servesLoadBalancers && !c.MayUseCloudLB() && (runsServiceLB(c) || len(servicesWithCloudFinalizer(c)) > 0) {
 		plan.optionalSteps = append(plan.optionalSteps, serviceLBCleanupSteps(c)...)
 	}
-	// A revert of DNS needs CoreDNS. If the proxy is reverted too, its step below mentions that.
+	// To revert DNS, the user must enable CoreDNS first. If minato also serves the proxy, the next step says so already.
 	if plan.willServe(DNS) && k3sDisables(c, "coredns") && len(c.CoreDNS()) == 0 && !plan.willServe(Proxy) {
 		plan.beforeRevert = []Step{newStep(
 			"Enable CoreDNS: remove coredns from `disable` in the configuration of each server, " +
@@ -257,7 +257,7 @@ func addK3sSteps(c *Cluster, plan *migrationPlan) {
 			agentSteps...)
 	}
 
-	// Re-enable ServiceLB last, because it and minato's pools overwrite each other's addresses.
+	// Re-enable ServiceLB only after minato is uninstalled, because the two would overwrite each other's addresses.
 	if k3sEnables(c, "traefik") || plan.servesLoadBalancers {
 		plan.afterUninstall = []Step{{
 			NodeRole: OnServers,
@@ -281,7 +281,7 @@ grep ` + source.CloudFinalizer + ` | while read -r namespace name rest; do`
     -p '{"metadata":{"$deleteFromPrimitiveList/finalizers":["` + source.CloudFinalizer + `"]}}'`
 	)
 
-	if AnyRunning(c.metalLBSpeakers()) { // with an empty status, MetalLB may choose another address
+	if AnyRunning(c.metalLBSpeakers()) { // do not clear the status, or MetalLB may assign different addresses
 		return []Step{newStep("Remove the finalizers of ServiceLB. The Services keep the addresses that MetalLB gives them.",
 			forEachService, removeFinalizer, "done")}
 	}

@@ -46,8 +46,8 @@ func kubeadmNetwork(c *Cluster) networkSettings {
 	return n
 }
 
-// addExternalToolFinding reports an object that has the add-on manager's label in a kubeadm cluster. kubeadm runs no
-// add-on manager, so the object comes from another tool, which may apply it again.
+// addExternalToolFinding warns that a tool such as Kubespray may start kube-proxy or CoreDNS again. It is for objects
+// with the add-on manager's label: kubeadm has no add-on manager, so another tool must have installed them.
 func (c *checker) addExternalToolFinding(component Component, object string) {
 	c.addFinding(Differs, component, "managed",
 		object+" comes from a tool such as Kubespray, whose next run can start it again",
@@ -77,7 +77,7 @@ func checkKubeadm(c *checker) {
 			c.addFinding(Differs, Proxy, "kubeadm",
 				config.APIVersion+" has no field proxy.disabled, so `kubeadm upgrade` starts "+
 					"kube-proxy again", "run `minato migrate cluster --switch proxy` again after each upgrade")
-		default: // kubeadm replaces the Deployment, and keeps only its replicas
+		default: // an upgrade keeps CoreDNS at zero replicas, but loses the saved count
 			c.addFinding(Differs, DNS, "kubeadm", config.APIVersion+" has no field dns.disabled. CoreDNS stays stopped after "+
 				"`kubeadm upgrade`, but a revert then gives it two pods", "")
 		}

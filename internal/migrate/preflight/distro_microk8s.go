@@ -2,8 +2,8 @@ package preflight
 
 import appsv1 "k8s.io/api/apps/v1"
 
-// microK8sDistro describes MicroK8s, which always starts kube-proxy. Its CoreDNS has the add-on manager's label, but no
-// add-on manager runs.
+// microK8sDistro describes MicroK8s, whose kube-proxy cannot be turned off. Its CoreDNS can be stopped despite the
+// add-on manager's label, because MicroK8s runs no add-on manager.
 func microK8sDistro() distro {
 	return distro{
 		name:            MicroK8s,

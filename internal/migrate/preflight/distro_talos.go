@@ -73,8 +73,9 @@ func talosControlPlanes(c *Cluster) []*corev1.Node {
 	})
 }
 
-// mayUseMultiDocConfig reports whether the machine configuration may use the separate documents of Talos 1.14. An
-// upgraded cluster keeps the older fields, and Talos rejects a configuration that has both.
+// mayUseMultiDocConfig reports whether the machine configuration may have the separate YAML documents that Talos 1.14
+// introduced, such as KubeProxyConfig. The version alone does not prove it: an upgraded cluster keeps the older fields,
+// and Talos rejects a mix of both forms.
 func mayUseMultiDocConfig(c *Cluster) bool {
 	return slices.ContainsFunc(filterItems(c.Nodes, runsTalos), func(n *corev1.Node) bool {
 		_, release, _ := strings.Cut(n.Status.NodeInfo.OSImage, "(")
@@ -90,7 +91,7 @@ func talosPatchCommand(nodes []*corev1.Node, patches ...string) string {
 		candidates := append(model.Strings(internalIPs(n)), n.Name)
 		addrs = append(addrs, candidates[0])
 	}
-	if len(addrs) == 0 { // the control planes use skipNodeRegistration
+	if len(addrs) == 0 { // with skipNodeRegistration, control planes have no Node objects
 		addrs = []string{`"${CONTROL_PLANES:?set it to their addresses}"`}
 	}
 
@@ -127,8 +128,8 @@ func talosToggleCommand(c *Cluster, component Component, enabled bool) string {
 	case !mayUseMultiDocConfig(c):
 		patches = []string{legacyPatch}
 	case component == Proxy && len(kubeProxies) > 0:
-		// kube-proxy has a configuration file only with the document form. A DaemonSet without one may predate the
-		// machine configuration, so both forms are tried.
+		// A kube-proxy with --config proves that the cluster uses the new document. Without that flag, the old field is
+		// likely but not certain, because the DaemonSet may be older than the machine configuration.
 		container := findContainer(&kubeProxies[0].Spec.Template.Spec, "kube-proxy")
 		if _, hasFile := ContainerFlag(container, "config"); hasFile {
 			patches = []string{documentPatch}
@@ -153,8 +154,8 @@ func talosInventoryHasDNS(c *Cluster) bool {
 	return service || corefile
 }
 
-// skippedTalosSteps finds the steps that were skipped after a switch, and that Talos needs for upgrades and health
-// checks.
+// skippedTalosSteps finds manual steps that the user skipped after a switch. Without them, Talos upgrades or health
+// checks go wrong.
 func skippedTalosSteps(c *Cluster) (faults []report.Fault) {
 	if c.MinatoServesDNS() && talosInventoryHasDNS(c) {
 		faults = append(faults, report.Fault{

@@ -126,7 +126,7 @@ func checkDNSServices(c *checker) {
 
 // dnsServiceMismatch returns the reason why a DNS Service would not send queries to minato's pods, or "" if it would.
 func (w *Workloads) dnsServiceMismatch(s *corev1.Service) string {
-	if SelectsAgents(s) { // the switch sets its selector and ports
+	if SelectsAgents(s) { // the switch rewrites the selector and ports of such a Service
 		return ""
 	}
 	if !SelectsPods(s, w.dnsPodLabels()) && !w.NeedsWiderSelector(s) {
@@ -192,7 +192,8 @@ func checkCoreDNS(c *checker, d *appsv1.Deployment) {
 		blockManagedDNS(c, d)
 	}
 
-	// minato reads only the ConfigMap coredns. If that exists, minato at least has a Corefile, so only warn.
+	// minato reads only the ConfigMap "coredns". A CoreDNS that uses another one blocks the switch, unless "coredns"
+	// exists too.
 	if names := configMapVolumes(&d.Spec.Template.Spec); !slices.Contains(names, source.DNSConfigName) {
 		level := Blocks
 		if c.ConfigMaps.Data(SystemNamespace, source.DNSConfigName) != nil {

@@ -20,7 +20,8 @@ func isFromCoreDNSChart(o metav1.Object) bool {
 }
 
 // NeedsWiderSelector reports whether the switch must reduce a Service's selector to k8s-app=kube-dns. CoreDNS's Helm
-// chart adds two more labels to the selector. They must stay if they distinguish two CoreDNS installations.
+// chart adds two labels to the selector that minato's pods lack. The result is false if these labels are needed to tell
+// two CoreDNS installations apart.
 func (w *Workloads) NeedsWiderSelector(s *corev1.Service) bool {
 	if !isFromCoreDNSChart(s) || s.Spec.Selector[model.DNSLabel] != model.DNSLabelValue {
 		return false
@@ -101,9 +102,9 @@ func (c CoreDNSChart) lacksSelectorValue() bool {
 	return err == nil && v.LessThan(version.MajorMinor(1, 31))
 }
 
-// removalAdvice explains how to uninstall the release but keep its Service and Corefile. This takes three steps,
-// because `helm uninstall` ignores a keep annotation that is not in the chart, while an upgrade honours it.
-// trafficDistribution is cleared because the chart would render it even without its Service.
+// removalAdvice explains how to uninstall CoreDNS's Helm release but keep its Service and Corefile. An upgrade must
+// come before the uninstall, because only an upgrade honours a resource-policy=keep annotation that was added by hand.
+// The upgrade clears trafficDistribution, which the chart would otherwise render even without its Service.
 func (c CoreDNSChart) removalAdvice() string {
 	kept := "configmap/" + source.DNSConfigName
 	for _, s := range c.cluster.DNSServices() {

@@ -66,8 +66,8 @@ func hasMetalLBPodLabel(d *appsv1.DaemonSet) bool {
 	return source.HasMetalLBLabel(d.Spec.Template.Labels)
 }
 
-// yieldsToMetalLB reports whether the agents leave the load balancers to MetalLB. They do so while a speaker that they
-// recognize has pods in the pool namespace.
+// yieldsToMetalLB reports whether the agents leave the load balancers to MetalLB. They do so while MetalLB speaker
+// pods, recognized by their labels, run in the namespace of the address pools.
 func (c *Cluster) yieldsToMetalLB() bool {
 	return slices.ContainsFunc(c.metalLBSpeakers(), func(d *appsv1.DaemonSet) bool {
 		return d.Namespace == c.PoolNamespace() && hasMetalLBPodLabel(d) && d.Status.CurrentNumberScheduled > 0
@@ -104,7 +104,7 @@ func checkMetalLB(c *checker, speaker *appsv1.DaemonSet) {
 	}
 
 	class, _ := ContainerFlag(speakerContainer(speaker), "lb-class")
-	// Without agents, the generated values will set the class, so only installed agents block the switch.
+	// A wrong class blocks the switch only if the agents are installed. A new installation gets the right class.
 	if class != "" && class != c.effectiveAgentSetting("load-balancer-class") {
 		level := Differs
 		if len(c.Agents()) > 0 {
@@ -122,7 +122,6 @@ func isCloudNode(n corev1.Node) bool {
 	return !slices.Contains([]string{"", "k3s", "rke2", "kind", "talos", "metal3"}, provider)
 }
 
-// servicesWithCloudFinalizer returns the names of the Services that have a cloud controller's finalizer.
 func servicesWithCloudFinalizer(c *Cluster) (names []string) {
 	for _, s := range c.Services {
 		if slices.Contains(s.Finalizers, source.CloudFinalizer) {
@@ -145,7 +144,7 @@ func checkFinalizers(c *checker) {
 	}
 }
 
-// checkAddressAllocation reports if minato would start to allocate addresses as soon as it is installed. It also reports
+// checkAddressAllocation warns if minato would start to allocate addresses as soon as it is installed. It also reports
 // Services that request an address through a kube-vip or Cilium annotation.
 func checkAddressAllocation(c *checker) {
 	inPoolNamespace := func(pool unstructured.Unstructured) bool { return pool.GetNamespace() == c.PoolNamespace() }
@@ -162,7 +161,7 @@ func checkAddressAllocation(c *checker) {
 	for _, o := range c.Services {
 		s := &source.ConvertService(&o).Service
 		for _, warning := range s.LoadBalancer.IgnoredAnnotations {
-			// The other warnings are about annotations that have no effect without minato either.
+			// Report only annotations of other load balancers. The remaining ones have no effect today either.
 			if warning.Code == model.ForeignAnnotation && balancing.Serves(s) {
 				servicesByWarning[warning.Text] = append(servicesByWarning[warning.Text], namespacedName(&o))
 			}
@@ -197,7 +196,7 @@ func checkLoadBalancers(c *checker) {
 	for _, d := range c.daemonSetsOf("kube-vip") {
 		disablesServices := func(v corev1.EnvVar) bool { return v.Name == "svc_enable" && v.Value == "false" }
 		env := findContainer(&d.Spec.Template.Spec, "kube-vip").Env
-		if slices.ContainsFunc(env, disablesServices) { // it serves only the API server's address
+		if slices.ContainsFunc(env, disablesServices) { // this kube-vip announces only the API server's address
 			continue
 		}
 		c.addImplementation(LoadBalancer, "kube-vip", "DaemonSet "+namespacedName(d), formatReadiness(d))
@@ -207,7 +206,7 @@ func checkLoadBalancers(c *checker) {
 
 	if runsServiceLB(c.Cluster) {
 		checkServiceLB(c)
-	} else { // ServiceLB uses the finalizer too
+	} else { // while ServiceLB runs, the cloud finalizers are its own, and not stale
 		checkFinalizers(c)
 	}
 }

@@ -27,8 +27,8 @@ func speakerContainer(d *appsv1.DaemonSet) *corev1.Container {
 	return cmp.Or(findContainer(pod, "speaker"), &pod.Containers[0])
 }
 
-// speakerSetting returns the value of a speaker's flag, or else of the environment variable that provides its default.
-// Pass "" for flag or variable if the setting has only one form.
+// speakerSetting returns a setting of a MetalLB speaker, from its flag or else from its environment variable. Pass ""
+// for the flag or the variable if it does not exist.
 func speakerSetting(d *appsv1.DaemonSet, flag, variable string) string {
 	speaker := speakerContainer(d)
 	value, _ := ContainerFlag(speaker, flag)

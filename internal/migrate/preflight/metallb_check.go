@@ -92,7 +92,7 @@ func checkSpeaker(c *checker, speaker *appsv1.DaemonSet) {
 		_, found := n.Labels[corev1.LabelNodeExcludeBalancers]
 		return found
 	})
-	// If all nodes are excluded, compareWithMetalLB reports the lost announcements instead.
+	// If all nodes have the label, minato would announce nothing. compareWithMetalLB reports that case.
 	if ignoresExcludeLBLabel(speaker) && len(excludedNodes) > 0 && len(excludedNodes) < len(c.Nodes) {
 		c.addFinding(Differs, LoadBalancer, "nodes", "MetalLB ignores the label "+corev1.LabelNodeExcludeBalancers+
 			", and minato does not", c.removeExcludeLabelAdvice())

@@ -23,7 +23,7 @@ func speakerVersion(d *appsv1.DaemonSet) string {
 	image, _, _ := strings.Cut(speakerContainer(d).Image, "@")
 	_, tag, _ := strings.Cut(path.Base(image), ":")
 	for _, release := range []string{tag, d.Labels["app.kubernetes.io/version"]} {
-		// All MetalLB releases are 0.x, so this test also rejects tags that are not versions, such as "latest".
+		// All MetalLB releases are 0.x. IsOlder is false for a tag that is not a version, such as "latest".
 		if version.IsOlder(release, "1.0") {
 			return release
 		}
@@ -31,8 +31,8 @@ func speakerVersion(d *appsv1.DaemonSet) string {
 	return ""
 }
 
-// snapshotForSpeaker returns a copy of s, adjusted so that minato's planner reproduces what the speaker announces
-// today. A speaker of unknown version may be old, so it is assumed to send both IP families over a session.
+// snapshotForSpeaker returns a copy of s that imitates the behaviour of the installed MetalLB release. Planning
+// announcements from that copy shows what MetalLB announces today. An unknown release is treated as older than v0.15.
 func snapshotForSpeaker(s *model.Snapshot, d *appsv1.DaemonSet) *model.Snapshot {
 	release := speakerVersion(d)
 	config := *s.LoadBalancing
@@ -67,12 +67,12 @@ type peerRoute struct {
 	prefix netip.Prefix
 }
 
-// prefixLengthMode selects the prefix length that advertisedRoutes gives to aggregate routes.
+// prefixLengthMode selects whose rule sets the prefix length of an aggregated BGP route.
 type prefixLengthMode int
 
 const (
-	minatoPrefixLength  prefixLengthMode = iota // the planned length, which stays within the pool
-	metalLBPrefixLength                         // the length in the BGPAdvertisement
+	minatoPrefixLength  prefixLengthMode = iota // never a wider prefix than the pool
+	metalLBPrefixLength                         // the BGPAdvertisement's aggregationLength
 )
 
 // advertisedRoutes returns the set of routes that the given nodes advertise for an address.
@@ -130,7 +130,7 @@ func compareWithMetalLB(parent *checker, speaker *appsv1.DaemonSet, after *annou
 		c.compareAnnouncement(before, speakerNodes, cmp.Or(speakerVersion(speaker), "of an unknown release"))
 	}
 
-	// MetalLB's status objects would repeat the losses found above, so use them only if there are none.
+	// Check MetalLB's status objects only if nothing was found so far, because they would report the same losses again.
 	if len(c.namesByFinding) == 0 {
 		c.compareStatuses()
 	}
@@ -161,7 +161,7 @@ func (c metalLBComparison) compareAddresses() {
 	}
 }
 
-// compareAnnouncement records the layer 2 announcement and the BGP routes of one address that minato would not keep.
+// compareAnnouncement records the layer 2 announcement and the BGP routes that one address would lose in the switch.
 func (c metalLBComparison) compareAnnouncement(before *announce.Announcement, speakerNodes []string, release string) {
 	after := c.minatoPlan.Lookup(before.Addr)
 	if before.Node != "" && after.Node == "" {
@@ -209,7 +209,7 @@ func (c metalLBComparison) compareStatuses() {
 	}
 }
 
-// compareStatus records a loss if minato would not announce a Service as one of MetalLB's status objects describes.
+// compareStatus records a loss if MetalLB's status object shows an announcement that minato would not make.
 func (c metalLBComparison) compareStatus(resource string, status unstructured.Unstructured) {
 	const advice = "`minato explain ADDRESS:PORT --from lan` says why; if the status object is outdated, delete it"
 	field := func(name string) string {
@@ -222,8 +222,8 @@ func (c metalLBComparison) compareStatus(resource string, status unstructured.Un
 		return
 	}
 
-	// Start with all peers in the status, and remove those that lose nothing. First remove the peers of the other IP
-	// family: the status lists them, but they get no routes for this Service.
+	// Find the BGP peers that would lose the Service. The status also lists peers of the other IP family, which get no
+	// route for it even today, so drop those first.
 	lostPeers, _, _ := unstructured.NestedStringSlice(status.Object, "status", "peers")
 	for _, p := range c.LoadBalancers.LoadBalancing.Peers {
 		carriesFamily := func(a netip.Addr) bool { return p.Session.CarriesFamily(a.Is6()) }
@@ -232,7 +232,7 @@ func (c metalLBComparison) compareStatus(resource string, status unstructured.Un
 		}
 	}
 
-	// Then remove the peers to which minato would advertise the Service. Skip addresses without an endpoint or a pool.
+	// Then drop the peers to which minato would advertise the Service. Skip addresses without an endpoint or a pool.
 	var active, onLAN bool
 	for _, addr := range svc.LoadBalancerAddrs {
 		a := c.minatoPlan.Lookup(addr)

@@ -15,7 +15,7 @@ const TopicUnfinished = "unfinished"
 
 // NonProxyComponents returns the agents' components, other than the proxy, that the cluster currently depends on.
 func (c *Cluster) NonProxyComponents(agents *appsv1.DaemonSet) []Component {
-	// The function returns true for the components that are not needed. If some reads failed, a component is kept.
+	// Drop the unused components. If parts of the cluster could not be read, assume that a component is in use.
 	return slices.DeleteFunc(c.AgentComponents(agents), func(component Component) bool {
 		switch component {
 		case DNS:
@@ -40,8 +40,8 @@ func (c *Cluster) AgentsServeProxy(agents *appsv1.DaemonSet) bool {
 	return !IsStopped(agents) && !overridden && slices.Contains(c.AgentComponents(agents), Proxy)
 }
 
-// componentsOverride returns the --components flag in the agents' container command. Package cutover sets it there to
-// override the configured components.
+// componentsOverride returns the --components flag in the agents' container command. A revert adds that flag to keep
+// the agents running without the proxy.
 func componentsOverride(agents *appsv1.DaemonSet) (components string, found bool) {
 	command := agents.Spec.Template.Spec.Containers[0].Command
 	return ContainerFlag(&corev1.Container{Command: command}, "components")

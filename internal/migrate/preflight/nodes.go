@@ -2,7 +2,6 @@ package preflight
 
 import "minato/internal/sys/version"
 
-// kubeletVersion returns the kubelet version of the first node, or "" if there are no nodes.
 func (c *Cluster) kubeletVersion() string {
 	if len(c.Nodes) == 0 {
 		return ""

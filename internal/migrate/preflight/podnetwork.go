@@ -114,7 +114,8 @@ func (co CustomObjects) calicoBPFSetting(node *corev1.Container) string {
 	return ""
 }
 
-// checkCalicoNFTables reports a Calico installation that uses nftables only because it detects kube-proxy's nftables table.
+// checkCalicoNFTables warns if Calico chooses its data plane by looking for kube-proxy's nftables table. Calico would
+// fall back to iptables once that table is gone.
 func checkCalicoNFTables(c *checker) {
 	for _, d := range c.daemonSetsOf("calico-node") {
 		node := findContainer(&d.Spec.Template.Spec, "calico-node")

@@ -75,8 +75,8 @@ func (ps Pods) HasRunningAgent(node string) bool {
 	return slices.ContainsFunc(ps.AgentsOnNode(node), isPodRunning)
 }
 
-// AgentNeverStarted reports whether the first agent pod on a node is still Pending. A pod that is much younger than its
-// DaemonSet does not count, because it may have replaced a pod that already wrote rules.
+// AgentNeverStarted reports whether a node's only agent pod is Pending, and was created within a minute of its
+// DaemonSet. A later pod may have replaced an agent that already wrote rules.
 func (c *Cluster) AgentNeverStarted(node string) bool {
 	pods := c.MinatoPods.AgentsOnNode(node)
 	if len(pods) != 1 || pods[0].Status.Phase != corev1.PodPending {
@@ -96,7 +96,7 @@ func minatoDeployments(c *Cluster) []*appsv1.Deployment {
 	return deployments
 }
 
-// lacksUpdatedPods reports whether a DaemonSet that is not stopped has fewer up-to-date pods than it should, or none at all.
+// lacksUpdatedPods reports whether a running DaemonSet has fewer up-to-date pods than it should, or none at all.
 func lacksUpdatedPods(d *appsv1.DaemonSet) bool {
 	return !IsStopped(d) && d.Status.UpdatedNumberScheduled < max(1, d.Status.DesiredNumberScheduled)
 }
@@ -107,8 +107,8 @@ type rejectedWorkload struct {
 	report.Fault
 }
 
-// findRejectedWorkloads returns minato's workloads whose pods the API server refuses to create. There is no pod to show
-// the cause, so it comes from Events and Deployment conditions.
+// findRejectedWorkloads returns minato's workloads whose pods the API server refuses to create. It takes the cause from
+// Events and Deployment conditions.
 func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 	for _, d := range c.Agents() {
 		events := filterItems(c.FailedCreateEvents, func(e *corev1.Event) bool { return e.InvolvedObject.UID == d.UID })
@@ -122,7 +122,7 @@ func findRejectedWorkloads(c *Cluster) (rejected []rejectedWorkload) {
 	}
 
 	for _, d := range minatoDeployments(c) {
-		// The only other workload is the controller, which counts as part of the load balancer.
+		// minato-controller is not in this map, and is reported below under LoadBalancer.
 		component := map[string]Component{DNSName: DNS, ingressWorkloadName: Ingress}[d.Spec.Template.Labels[NameLabel]]
 		for _, condition := range d.Status.Conditions {
 			if condition.Type == appsv1.DeploymentReplicaFailure && condition.Status == corev1.ConditionTrue {
@@ -140,8 +140,9 @@ func admissionAdvice(namespace string) string {
 	return "change the quota or the policy; for Pod Security, run `" + labelPrivilegedCommand(namespace) + "`"
 }
 
-// minatoWorkloads returns the Deployments and DaemonSets whose pods have the given NameLabel; see AsDeployment. Only
-// administrators' namespaces count, because a switch sends traffic to these pods.
+// minatoWorkloads returns the Deployments whose pods have app.kubernetes.io/name=name, and such DaemonSets converted
+// with AsDeployment. It looks only in administrators' namespaces, so that a switch never sends traffic to a tenant's
+// pods.
 func (w *Workloads) minatoWorkloads(name string) []*appsv1.Deployment {
 	trusted := []string{SystemNamespace, InstallNamespace}
 	for _, d := range w.Agents() {

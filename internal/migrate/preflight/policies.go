@@ -16,8 +16,8 @@ import (
 // checkPolicies finds NetworkPolicies that treat minato's pods differently from the pods that they replace.
 func checkPolicies(c *checker) {
 	minatoLabels := c.dnsPodLabels()
-	// Collect the policies that allow traffic for CoreDNS but not for minato: on the client side, on the DNS server's
-	// side, or by a port name.
+	// Collect the policies that allow traffic for CoreDNS but not for minato's DNS pods. They are of three kinds: egress
+	// rules of clients, policies on the DNS pods themselves, and rules that name a port of CoreDNS.
 	var clientPolicies, serverPolicies, namedPortPolicies []string
 	for _, d := range c.CoreDNS() {
 		coreDNSLabels := labels.Set(d.Spec.Template.Labels)
@@ -69,7 +69,8 @@ func appliesToSystemPod(p *networkingv1.NetworkPolicy, pod labels.Set) bool {
 	return p.Namespace == SystemNamespace && selectorMatches(&p.Spec.PodSelector, pod)
 }
 
-// isIsolatedForRules reports whether a pod in kube-system is isolated in a direction for which p has allow rules.
+// isIsolatedForRules reports whether a pod in kube-system would need the allow rules of p, because NetworkPolicies deny
+// its traffic in that direction (ingress or egress) by default.
 func (c *Cluster) isIsolatedForRules(pod labels.Set, p *networkingv1.NetworkPolicy) bool {
 	if len(p.Spec.Ingress) > 0 && c.isIsolated(pod, networkingv1.PolicyTypeIngress) {
 		return true
@@ -152,7 +153,6 @@ func checkIngressPolicies(c *checker) {
 		"before minato serves these Ingresses, allow its namespace or pods with "+NameLabel+"=minato-ingress")
 }
 
-// countPolicies returns the number of Calico and Cilium policy objects.
 func (co CustomObjects) countPolicies() int {
 	return len(co[calicoPolicies]) + len(co[calicoGlobalPolicies]) + len(co[ciliumPolicies]) +
 		len(co[ciliumGlobalPolicies])

@@ -53,7 +53,8 @@ func blockManagedProxy(c *checker, d *appsv1.DaemonSet) {
 func blockUnstoppableProxy(c *checker, topic, text string) {
 	const then = ". After that, --switch proxy removes the rules that it has left"
 	d := c.detectDistro()
-	// A known distribution (one with matchesNode) that has no hint offers no way to disable kube-proxy.
+	// Only distributions that are detected by their Nodes have a matchesNode. For these, no hint means that kube-proxy
+	// cannot be disabled. For kubeadm and unknown distributions, the user may know a way.
 	cannotBeDisabled := d.stopProxyHint == "" && d.matchesNode != nil
 	switch {
 	case len(findOtherProxies(c.Cluster)) > 0 || cannotBeDisabled:

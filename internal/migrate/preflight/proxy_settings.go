@@ -64,7 +64,8 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 		proxy.NodePorts.Primary)
 	setIf("masquerade-all", "true", ptr.Deref(proxy.MasqueradeAll, false))
 	setIf("refuse-external-ips", "true", ptr.Deref(proxy.RefuseExternalIPs, false))
-	// The agents derive this setting from nodeport-addresses, so set it only if it differs from that.
+	// By default, the agents serve NodePorts on localhost if nodeport-addresses includes loopback. Set the flag only if
+	// kube-proxy behaves differently.
 	setIf("localhost-nodeports", fmt.Sprint(c.LocalhostNodePorts),
 		c.LocalhostNodePorts != proxy.NodePorts.IncludesLoopback())
 	setIf("metrics-address", c.MetricsAddr.String(), c.MetricsAddr.IsValid() && !c.MetricsAddr.IsLoopback())
@@ -80,7 +81,6 @@ func equivalentAgentFlags(c kubeproxy.Config) AgentFlags {
 	return flags
 }
 
-// formatOptional formats a number, or returns "" for nil.
 func formatOptional[T ~int | ~int64](value *T) string {
 	if value == nil {
 		return ""
@@ -92,14 +92,14 @@ func formatOptional[T ~int | ~int64](value *T) string {
 // the cluster.
 func requiredProxyFlags(c *Cluster) AgentFlags {
 	var text, origin string
-	if sets := c.withoutTenantSets(c.KubeProxies()); len(sets) > 0 { // checkKubeProxy reports errors
+	if sets := c.withoutTenantSets(c.KubeProxies()); len(sets) > 0 { // ignore errors: checkKubeProxy reports them
 		text, origin, _ = c.proxyConfig(sets[0].Namespace, &sets[0].Spec.Template.Spec)
 	} else if static := c.StaticKubeProxies(); len(static) > 0 {
 		text, origin, _ = c.proxyConfig(SystemNamespace, &static[0].Spec)
 	}
 
-	// An empty origin means that the agents cannot read this configuration, so they need all of it as flags. Otherwise
-	// they need at most the pod CIDRs, if kube-proxy's usual ConfigMap is missing.
+	// If the agents cannot read kube-proxy's configuration themselves (origin is empty), they need all of it as flags.
+	// Otherwise they need only the pod CIDRs, and only if the ConfigMap kube-system/kube-proxy is missing.
 	flags := AgentFlags{}
 	if s, err := c.parseProxySettings(text); err == nil && origin == "" {
 		flags = equivalentAgentFlags(s.config)
@@ -110,8 +110,8 @@ func requiredProxyFlags(c *Cluster) AgentFlags {
 	return flags
 }
 
-// proxyConfig returns the configuration of a kube-proxy pod. origin names the ConfigMap from which the agents read the
-// same configuration, and is empty if they do not read it.
+// proxyConfig returns the configuration of a kube-proxy pod. If minato's agents read the same configuration themselves,
+// origin names its ConfigMap. Otherwise origin is empty.
 func (c *Cluster) proxyConfig(namespace string, pod *corev1.PodSpec) (text, origin string, err error) {
 	container := findContainer(pod, "kube-proxy")
 	configMap, text := c.ConfigMaps.configFile(namespace, pod, container)
@@ -157,8 +157,8 @@ func checkK3sProxySettings(c *checker) {
 	}
 }
 
-// checkProxySettings reports how minato treats a kube-proxy configuration, and returns the proxy mode. origin names the
-// place where the agents read the configuration, and is empty if they do not read it.
+// checkProxySettings reports how minato treats a kube-proxy configuration, and returns its mode, such as "ipvs". If
+// minato's agents read this configuration themselves, origin says from where. Otherwise origin is empty.
 func checkProxySettings(c *checker, text, origin string) string {
 	settings, err := c.parseProxySettings(text)
 	if err != nil {

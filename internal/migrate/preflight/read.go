@@ -50,7 +50,7 @@ type Cluster struct {
 	ConfigMaps         ConfigMaps
 	CustomObjects      CustomObjects
 	TakeOverChecks     map[string]*TakeOverCheck // pending take-overs, by Ingress class
-	LoadBalancers      *model.Snapshot           // see ReadLoadBalancers; nil without MetalLB and without pools
+	LoadBalancers      *model.Snapshot           // nil if the cluster has neither MetalLB nor pools
 	Image              Image                     // image that the steps install; set by the caller
 	AdmissionErr       error                     // error of the agent pod's dry run, before installation
 	APIServers         []string                  // as HOST:PORT; read only for a cluster without any proxy
@@ -241,7 +241,7 @@ func readComponents(ctx context.Context, client kubernetes.Interface) (*Cluster,
 		c.readConfigMap(ctx, client, ref[0], ref[1])
 	}
 
-	// Read this ConfigMap last, because the agents' ConfigMap sets the pool namespace.
+	// Read MetalLB's legacy pool ConfigMap last, because its namespace is a setting in the agents' ConfigMap.
 	c.readConfigMap(ctx, client, c.PoolNamespace(), metallb.PoolConfigName)
 	c.readCustomObjects(ctx, client, componentResources())
 	return c, ctx.Err()
@@ -275,9 +275,9 @@ func (c *Cluster) readMinatoPods(ctx context.Context, client kubernetes.Interfac
 	}
 }
 
-// readPrivilegedNamespaces records, for the namespace of each hostNetwork DaemonSet, whether it really has a
-// hostNetwork pod. Errors go to podListErrors and only Read reports them, because the role for `minato status` may not
-// list pods in every namespace.
+// readPrivilegedNamespaces records which namespaces of hostNetwork DaemonSets really have a hostNetwork pod. Its errors
+// are kept apart from ReadErrors, so that `minato status` does not report them: the role of that command may not be
+// allowed to list pods in every namespace.
 func (c *Cluster) readPrivilegedNamespaces(ctx context.Context, client kubernetes.Interface) {
 	c.privilegedNamespaces = map[string]bool{SystemNamespace: true}
 	for _, d := range filterItems(c.DaemonSets, schedulesHostNetworkPods) {
@@ -391,7 +391,6 @@ func (c *Cluster) wantedConfigMaps() [][2]string {
 	return refs
 }
 
-// configMapVolumes returns the names of the ConfigMaps that a pod uses as volumes.
 func configMapVolumes(pod *corev1.PodSpec) (names []string) {
 	for _, v := range pod.Volumes {
 		if v.ConfigMap != nil {

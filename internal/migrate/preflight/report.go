@@ -125,7 +125,7 @@ func Check(cluster *Cluster) Report {
 	slices.SortStableFunc(r.Implementations, func(a, b Implementation) int {
 		return slices.Index(components, a.Component) - slices.Index(components, b.Component)
 	})
-	// The levels sort alphabetically from most to least severe.
+	// The alphabetical order of the levels (blocks, differs, note) is also their order of severity.
 	slices.SortStableFunc(r.Findings, func(a, b Item) int { return cmp.Compare(a.Level, b.Level) })
 
 	for _, component := range components[1:] { // skip AllComponents
@@ -157,7 +157,6 @@ func (c *checker) addBlocker(r remedy, component Component, topic, text, advice 
 	c.report.Findings[len(c.report.Findings)-1].remedy = r
 }
 
-// hasBlocker reports whether the component has a blocking finding with the given remedy.
 func (c *checker) hasBlocker(component Component, r remedy) bool {
 	return slices.ContainsFunc(c.report.Blockers(component), func(f Item) bool { return f.remedy == r })
 }

@@ -24,7 +24,7 @@ type Step struct {
 	Commands []string `json:"commands,omitempty"` // for a POSIX shell
 }
 
-// NodeRole names the nodes on which a step runs, one after another.
+// NodeRole says on which kind of node the user must run a step.
 type NodeRole string
 
 // The node roles, named as in k3s.
@@ -40,9 +40,9 @@ func newStep(text string, commands ...string) Step {
 // migrationPlan records which components will be migrated, and collects the steps that distributions and Helm charts
 // add around the switch and the rollback.
 type migrationPlan struct {
-	toSwitch []Component // switched by the steps
-	served   []Component // served by minato after the steps
-	blocked  []Component // need a switch, but the steps cannot unblock it
+	toSwitch []Component // components that the printed steps switch to minato
+	served   []Component // components that minato serves after these steps
+	blocked  []Component // components whose switch needs a fix that the steps do not include
 
 	hasAgents           bool // the installation includes agents
 	servesLoadBalancers bool // the agents include the loadbalancer component
@@ -68,7 +68,7 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	components := values.Agent.Components
 	plan := &migrationPlan{hasAgents: len(components) > 0, servesLoadBalancers: slices.Contains(components, LoadBalancer)}
 
-	// classify sorts a component into the plan. served says whether minato serves it even without a switch.
+	// classify adds a component to the plan's lists. served is true if minato serves it even without a switch.
 	classify := func(component Component, needsSwitch, served bool) {
 		switch {
 		case needsSwitch && (c.hasBlocker(component, remedyUserAction) || c.hasBlocker(component, remedyNone)):
@@ -82,7 +82,8 @@ func newMigrationPlan(c *checker) *migrationPlan {
 	}
 
 	if slices.Contains(components, Proxy) && !c.hasBlocker(Proxy, remedyNone) {
-		// A kube-proxy that the user has just disabled leaves its rules behind, and only a switch removes them.
+		// Even a disabled kube-proxy needs a switch, to remove its leftover rules. The journal holds an image name once the
+		// proxy has been switched.
 		proxySwitched := c.ConfigMaps.Data(SystemNamespace, JournalName)[JournalImageKey] != ""
 		hasLeftoverRules := c.isMinatoInstalled() && c.needsDNSSwitch() && !proxySwitched
 		needsSwitch := AnyRunning(c.KubeProxies()) || c.hasKubeProxyWithoutDaemonSet() || hasLeftoverRules
@@ -172,8 +173,8 @@ func installSteps(c *checker) (steps []Step) {
 	return append(steps, install)
 }
 
-// addManualProxySteps adds the steps for a kube-proxy that only the distribution can stop and start, and for
-// reinstalling a missing CoreDNS.
+// addManualProxySteps adds the steps in which the user turns kube-proxy off or on through the distribution. If CoreDNS
+// is missing, it also adds a step that installs CoreDNS before a revert.
 func (p *migrationPlan) addManualProxySteps(c *checker, d distro) {
 	if p.willSwitch(Proxy) && d.stopProxyHint != "" {
 		p.beforeSwitch = append(p.beforeSwitch, newStep("Turn off kube-proxy: "+d.stopProxyHint+"."))
@@ -217,8 +218,9 @@ func (p *migrationPlan) addMetalLBAndNginxSteps(c *Cluster) {
 		p.optionalSteps = append(p.optionalSteps, newStep("Move the address of ingress-nginx to minato.",
 			MigrateCommand("switch", []Component{Ingress}, nil)))
 	case len(takeOvers) == 0 && len(c.nginxControllers()) > 0:
-		p.optionalSteps = append(p.optionalSteps, newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
-			"see docs/migrate/ingress-nginx.md.", "minato migrate ingress"))
+		p.optionalSteps = append(p.optionalSteps,
+			newStep("Check the Ingresses of ingress-nginx, and get the values that replace it; "+
+				"see docs/migrate/ingress-nginx.md.", "minato migrate ingress"))
 	}
 }
 
@@ -257,8 +259,8 @@ func (p *migrationPlan) rollbackSteps(c *checker) (steps []Step) {
 	return append(steps, newStep(text+" Use the tool that has installed it."))
 }
 
-// SetInvocation adds a step that points the user's shell at the cluster and the binary that the check used. kubeconfig
-// and context may be empty. plugin is true if minato ran as a kubectl plugin.
+// SetInvocation adds a first step that sets the user's kubeconfig and context, if they are not empty. If minato ran as
+// a kubectl plugin, the step also defines `minato` as a shell function.
 func (s *Steps) SetInvocation(kubeconfig, context string, plugin bool) {
 	var commands []string
 	if kubeconfig != "" {

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// UsedByLabelPrefix, followed by a class name, labels the ingress-nginx objects that minato still needs after a
-	// switch. A policy in the chart prevents their deletion.
+	// UsedByLabelPrefix starts a label such as used-by.minato.io/nginx. The label marks the objects of ingress-nginx that
+	// minato still needs after a switch, and an admission policy in minato's chart prevents their deletion.
 	UsedByLabelPrefix = "used-by.minato.io/"
 	// FenceLabel is added to a Service's selector to keep new connections away from the ingress-nginx pods.
 	FenceLabel = "minato.io/moving"
@@ -45,8 +45,8 @@ func (c *Cluster) nginxControllers() []*NginxController {
 	return c.findNginxControllers(c.ConfigMaps.Data)
 }
 
-// findNginxControllers returns the installations of ingress-nginx. It calls configMapData for the ConfigMaps that
-// define variables used in their flags.
+// findNginxControllers returns the installations of ingress-nginx. Their flags may use environment variables that come
+// from ConfigMaps, which it reads through configMapData.
 func (w *Workloads) findNginxControllers(
 	configMapData func(namespace, name string) map[string]string,
 ) (controllers []*NginxController) {
@@ -111,12 +111,11 @@ type TakeOver struct {
 	Class         string
 	Deployment    *appsv1.Deployment // nil after minato was uninstalled
 	Nginx         *NginxController   // nil if there is none
-	Services      []*corev1.Service  // send clients to Nginx, or did so before the switch
+	Services      []*corev1.Service  // ingress-nginx's Services for client traffic
 	policy        model.IngressPolicy
-	minatoService *corev1.Service // Service of Deployment; nil if it is missing
+	minatoService *corev1.Service // in front of minato's pods; nil if it is missing
 }
 
-// ingressDeployments returns the workloads of minato's Ingress pods.
 func (w *Workloads) ingressDeployments() []*appsv1.Deployment {
 	return w.minatoWorkloads(ingressWorkloadName)
 }
@@ -148,8 +147,8 @@ func (m ConfigMaps) ingressPolicy(namespace string, pod *corev1.PodSpec) (p mode
 	return p
 }
 
-// TakeOvers returns the classes that take over from ingress-nginx, sorted by name. It includes classes that are known
-// only from the labels that a switch left on Services.
+// TakeOvers returns the Ingress classes in which minato replaces ingress-nginx, sorted by name. After minato is
+// uninstalled, it still finds them by the labels that the switch left on Services.
 func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 	byClass := map[string]*TakeOver{}
 	controllers := c.nginxControllers()
@@ -195,8 +194,9 @@ func (c *Cluster) TakeOvers() (takeOvers []*TakeOver) {
 	return takeOvers
 }
 
-// replacesController reports whether the settings of minato's pods name the controller's ConfigMap or published
-// Service. A matching class is not enough, because anybody can start an ingress-nginx for that class.
+// replacesController reports whether minato's pods are configured to replace this ingress-nginx, that is, with its
+// ConfigMap or its --publish-service. The class alone is no proof, because any tenant can start an ingress-nginx for
+// it.
 func (t *TakeOver) replacesController(c *NginxController) bool {
 	return slices.ContainsFunc(t.policy.TakenOverClasses(), func(class string) bool {
 		// The controller must be in the namespace of the Service that minato publishes.

@@ -16,7 +16,7 @@ import (
 	"minato/internal/source"
 )
 
-// TakeOverCheck holds the additional cluster state that is needed to check a pending take-over.
+// TakeOverCheck holds what is read from the cluster to check an Ingress class before its switch from ingress-nginx.
 type TakeOverCheck struct {
 	ingress.CutoverImpact
 	nginxNodes  []string // nodes with a running ingress-nginx pod
@@ -72,7 +72,6 @@ func (c takeOverChecker) addClassFinding(level Level, topic, text, advice string
 	})
 }
 
-// chartValuePath returns the full path of one of the class's chart values.
 func (c takeOverChecker) chartValuePath(key string) string {
 	return "ingress.classes." + c.Class + "." + key
 }
@@ -138,8 +137,8 @@ func (c takeOverChecker) checkIngresses() {
 	}
 }
 
-// checkPublishedAddress reports the first reason why the address in the Ingresses' status would change after the switch.
-// external-dns would publish such a change.
+// checkPublishedAddress blocks the switch if the address in the status of the Ingresses would change, because
+// external-dns would then change the DNS records. It reports only the first cause.
 func (c takeOverChecker) checkPublishedAddress() {
 	const addressFlag, serviceFlag = "publish-status-address", "publish-service"
 	advice := func(flag, value string) string {
@@ -163,9 +162,9 @@ func (c takeOverChecker) checkPublishedAddress() {
 			c.addClassFinding(Blocks, "status", "the Ingresses would no longer show "+nginxFlags.Value(addressFlag),
 				advice(addressFlag, nginxFlags.Value(addressFlag)))
 		case minatoFlags.Value(addressFlag) != "":
-			// minato publishes a fixed address, and ingress-nginx has no different one.
+			// Accept minato's fixed address: ingress-nginx has the same one, or none.
 			continue
-		// With neither flag, ingress-nginx publishes the addresses of its nodes.
+		// Without --publish-service or --publish-status-address, ingress-nginx publishes the addresses of its nodes.
 		case nginxFlags.Value(serviceFlag) == "":
 			c.addClassFinding(Blocks, "status", "the Ingresses show the addresses of nodes, and would show that of Service "+
 				c.publishedService(class), advice(addressFlag, "ADDRESS,ADDRESS"))
@@ -176,7 +175,7 @@ func (c takeOverChecker) checkPublishedAddress() {
 		default:
 			continue
 		}
-		// A finding was added, and one is enough.
+		// Report only the first finding.
 		return
 	}
 }
@@ -195,7 +194,8 @@ func hasHostPorts(pod *corev1.PodSpec) bool {
 	})
 }
 
-// checkNginxWorkload reports an ingress-nginx that clients reach through host ports, or that another tool would restart.
+// checkNginxWorkload reports an ingress-nginx that clients reach through host ports, or that another tool would
+// restart.
 func (c takeOverChecker) checkNginxWorkload() {
 	if hasHostPorts(&c.Nginx.Template.Spec) || len(c.Services) == 0 {
 		c.addClassFinding(Blocks, "host-ports",
@@ -305,8 +305,8 @@ func (c takeOverChecker) anyNodeEligibleForLB(nodes []string) bool {
 	})
 }
 
-// checkExposure blocks the switch if minato's Service or host ports would admit more clients than any ingress-nginx
-// Service does.
+// checkExposure blocks the switch if minato's own Service or host ports would expose the Ingresses to clients that the
+// Services of ingress-nginx keep out.
 func (c takeOverChecker) checkExposure() {
 	if c.minatoService == nil {
 		c.addClassFinding(Blocks, "service",
@@ -336,7 +336,8 @@ func (c takeOverChecker) admitsAllMinatoClients(s *corev1.Service) bool {
 	}
 
 	// An internal load balancer admits fewer clients than a public one.
-	proxyIsPublic := c.minatoService.Spec.Type == corev1.ServiceTypeLoadBalancer && !isInternalLoadBalancer(c.minatoService)
+	proxyIsPublic := c.minatoService.Spec.Type == corev1.ServiceTypeLoadBalancer &&
+		!isInternalLoadBalancer(c.minatoService)
 	if proxyIsPublic && isInternalLoadBalancer(s) {
 		return false
 	}

@@ -21,8 +21,9 @@ import (
 	"minato/internal/source/metallb"
 )
 
-// Values holds the values of minato's chart that depend on the cluster. They are complete enough for `helm template`,
-// which cannot query the cluster. An existing installation keeps its components and its Ingress Service.
+// Values holds the cluster-specific values for minato's Helm chart. They include everything that the chart would detect
+// itself, so they also work with `helm template`. For an existing installation, they keep the current components and
+// Ingress Service.
 type Values struct {
 	Image         Image         `json:"image,omitzero"`
 	ClusterDomain string        `json:"clusterDomain,omitempty"`
@@ -106,7 +107,7 @@ func (f AgentFlags) MarshalJSON() ([]byte, error) {
 	typed := map[string]json.RawMessage{}
 	for key, value := range f {
 		typed[key], _ = json.Marshal(value)
-		// The round trip rejects texts such as "007" and "+1", which are not valid JSON numbers.
+		// Converting back and comparing rejects texts such as "007" and "+1", which are not valid JSON numbers.
 		n, _ := strconv.Atoi(value)
 		isInteger := value == strconv.Itoa(n)
 		if isInteger || value == "true" || value == "false" {
@@ -174,7 +175,7 @@ func ingressValues(c *Cluster, agentsClass string) (values IngressValues) {
 	case isLoadBalancer && ptr.Deref(svc.Spec.LoadBalancerClass, "") != agentsClass:
 		values.Service.Class = ptr.Deref(svc.Spec.LoadBalancerClass, "none")
 	case !isLoadBalancer && agentsClass == "" && serviceLBUsesHTTPPorts(c):
-		// k3s's ServiceLB already uses ports 80 and 443, and ignores a Service with a class.
+		// k3s's ServiceLB already holds the nodes' ports 80 and 443. Setting a class makes it ignore this Service.
 		values.Service.Class = model.LoadBalancerClass
 	}
 	return values
@@ -197,7 +198,7 @@ func (c *Cluster) defaultIngressService() *corev1.Service {
 func (c *Cluster) isMinatoInstalled() bool { return len(c.Agents())+len(minatoDeployments(c)) > 0 }
 
 // chooseAgentComponents returns the value for agent.components. An existing installation keeps its components. A new
-// one gets the proxy and the load balancer, unless other software has to keep them.
+// one gets the proxy unless the current proxy cannot be replaced, and the load balancer unless Cilium assigns the IPs.
 func chooseAgentComponents(c *checker) []Component {
 	if agents := c.Agents(); len(agents) > 0 {
 		return c.AgentComponents(agents[0])
@@ -213,7 +214,6 @@ func chooseAgentComponents(c *checker) []Component {
 	return components
 }
 
-// agentConfigValues returns the values for agent.config.
 func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 	flags := AgentFlags{}
 	if slices.Contains(components, Proxy) {
@@ -248,7 +248,8 @@ func agentConfigValues(c *Cluster, components []Component) AgentFlags {
 		}
 	}
 
-	// components and cluster-domain have chart values of their own, and take-over lists cannot be joined with commas.
+	// Drop components and cluster-domain, which are separate chart values. Drop the take-over-* lists too, because the
+	// commas that joined their items above would corrupt them.
 	maps.DeleteFunc(flags, func(key, _ string) bool {
 		return key == "components" || key == "cluster-domain" || strings.HasPrefix(key, "take-over-")
 	})
@@ -264,7 +265,7 @@ func dnsValues(c *checker) DNSValues {
 	}
 
 	values := DNSValues{WatchPods: c.dnsWatchesPods() || c.corefileNeedsPodWatch(), ClusterIP: c.unclaimedClusterDNS()}
-	// Serve queries without a switch if the cluster has no DNS, or if the installed chart already does so.
+	// minato serves DNS right after the installation if the cluster has no DNS server. Keep that setting on upgrades.
 	values.Serve = values.ClusterIP != "" || (minatoDNS != nil && minatoDNS.Annotations["minato.io/served-by-chart"] != "")
 	// If minato's chart has created the Service kube-dns, keep its address.
 	for _, s := range c.DNSServices() {

@@ -8,8 +8,8 @@ import (
 	"minato/internal/model"
 )
 
-// missingChartValues returns a fault for each chart value that an installation needs but lacks. Helm detects these
-// values when it can query the cluster, but `helm template` cannot.
+// missingChartValues reports the Helm values that the installed minato needs but lacks. The chart normally detects them
+// by querying the cluster, which `helm template` cannot do.
 func missingChartValues(c *Cluster) (faults []report.Fault) {
 	addFault := func(text, value string) {
 		faults = append(faults, report.Fault{Text: text, Advice: "set " + value + " in the chart's values"})

@@ -28,16 +28,16 @@ const (
 	InstallNamespace = kube.InstallNamespace
 	AgentName        = "minato-agent"
 	DNSName          = "minato-dns"
-	// StoppedNodeName is set as nodeName in a DaemonSet's pod template to stop the DaemonSet; no node has this name.
-	// Unlike nodeSelector and affinity, manifests do not set nodeName, so Helm and kubectl neither reset it nor report a
-	// conflict.
+	// StoppedNodeName is a node name that no node has. Setting it as nodeName in a DaemonSet's pod template stops the
+	// DaemonSet. A nodeSelector or affinity would be reset by Helm and kubectl, or cause a conflict, but no manifest sets
+	// nodeName.
 	StoppedNodeName = "stopped-by-minato-migrate"
 	// ManualStopLabel is the key of the nodeSelector with which users stop kube-proxy by hand. Its value is "off".
 	ManualStopLabel = "kube-proxy"
 	// JournalName is the name of the ConfigMap in kube-system that records migrations until they are finished.
 	JournalName = "minato-migration"
-	// JournalImageKey is the journal key that stores minato's image from the switch of the proxy until its revert.
-	// JournalKey builds the other keys.
+	// JournalImageKey is the key in the journal ConfigMap that holds the name of minato's image. It is present from the
+	// switch of the proxy until its revert.
 	JournalImageKey = "image"
 )
 
@@ -103,9 +103,9 @@ func AnyRunning(sets []*appsv1.DaemonSet) bool {
 	return slices.ContainsFunc(sets, func(d *appsv1.DaemonSet) bool { return !IsStopped(d) })
 }
 
-// KubeProxies returns kube-proxy's Linux DaemonSets, including stopped ones. A namespace is trusted if it has
-// hostNetwork pods, which a stopped DaemonSet lacks. So a stopped DaemonSet in an untrusted namespace is returned too,
-// but only if there is no trusted one.
+// KubeProxies returns kube-proxy's Linux DaemonSets, including stopped ones. It ignores look-alikes that a tenant may
+// have created. A stopped DaemonSet outside kube-system cannot be told from a look-alike, so it is returned only if
+// nothing else is found.
 func (w *Workloads) KubeProxies() []*appsv1.DaemonSet {
 	candidates := slices.DeleteFunc(w.daemonSetsOf("kube-proxy"), func(d *appsv1.DaemonSet) bool {
 		return !d.Spec.Template.Spec.HostNetwork || (w.mayBelongToTenant(d) && !IsStopped(d))
@@ -124,9 +124,9 @@ func (c *Cluster) StaticKubeProxies() []*corev1.Pod {
 	})
 }
 
-// Agents returns minato-agent's DaemonSets. Any tenant can create a DaemonSet with the agents' label, and a migration
-// would run its image on the nodes. A DaemonSet therefore counts only if the cluster admits its hostNetwork pods, or if
-// it is in an administrator's namespace: kube-system, minato-system, or the --agent-namespace of minato-dns.
+// Agents returns minato-agent's DaemonSets. It ignores look-alikes from tenants, because a migration would run their
+// image on the nodes. A DaemonSet counts only if it has hostNetwork pods, or is in an administrator's namespace:
+// kube-system, minato-system, or the --agent-namespace of minato-dns.
 func (w *Workloads) Agents() []*appsv1.DaemonSet {
 	trusted := []string{SystemNamespace, InstallNamespace}
 	if d := w.MinatoDNS(); d != nil {
@@ -149,8 +149,8 @@ func (w *Workloads) hasHostNetworkPods(d *appsv1.DaemonSet) bool {
 	return schedulesHostNetworkPods(d) && w.privilegedNamespaces[d.Namespace]
 }
 
-// withoutTenantSets removes, in place, the DaemonSets that a tenant may have created. Tenants must not be able to influence
-// minato's chart values.
+// withoutTenantSets removes, in place, the DaemonSets that a tenant may have created. Tenants must not be able to
+// influence minato's chart values.
 func (w *Workloads) withoutTenantSets(sets []*appsv1.DaemonSet) []*appsv1.DaemonSet {
 	return slices.DeleteFunc(sets, w.mayBelongToTenant)
 }
@@ -161,8 +161,8 @@ func (w *Workloads) mayBelongToTenant(d *appsv1.DaemonSet) bool {
 	return d.Namespace != SystemNamespace && d.Namespace != metallb.PoolConfigNamespace && !w.hasHostNetworkPods(d)
 }
 
-// AgentComponents returns the components that are enabled in the agents' args or configuration file. It ignores the
-// container's command, where package cutover overrides them.
+// AgentComponents returns the components that the agents are configured with, in their args or configuration file. It
+// ignores the temporary --components flag that a revert puts into the container's command.
 func (c *Cluster) AgentComponents(agents *appsv1.DaemonSet) []Component {
 	text, found := ContainerFlag(&corev1.Container{Args: agents.Spec.Template.Spec.Containers[0].Args}, "components")
 	if !found {
