@@ -12,8 +12,8 @@ import (
 
 // ControllerCheck is the result for one installation of ingress-nginx.
 type ControllerCheck struct {
-	Name          string         `json:"name"`               // its key in ingress.classes of the values
-	Workload      string         `json:"workload,omitempty"` // empty if none was found, and its defaults are assumed
+	Name          string         `json:"name"`               // key under ingress.classes in the Helm values
+	Workload      string         `json:"workload,omitempty"` // empty if not found; default settings are then assumed
 	Classes       []string       `json:"classes"`
 	ConfigMap     string         `json:"configMap,omitempty"`
 	Services      []ServiceCheck `json:"services,omitempty"`
@@ -59,7 +59,7 @@ func (rp *replacement) compareWithController(name string) ControllerCheck {
 
 	for _, problem := range settings.Findings {
 		switch {
-		case problem.Code == model.AddressShared: // the classes already share an address today
+		case problem.Code == model.AddressShared: // no difference: these classes share an address today too
 		case problem.Shared:
 			c.addHintf("%s", problem)
 		default:
@@ -73,7 +73,8 @@ func (rp *replacement) compareWithController(name string) ControllerCheck {
 	}
 
 	for _, f := range rp.Flags {
-		// "$(" marks a variable that could not be expanded. It matters only in flags that the values copy.
+		// A remaining "$(" is an environment variable that could not be expanded. Report it only if the flag is copied into
+		// minato's Helm values.
 		if strings.Contains(f.Value, "$(") && slices.Contains(rp.config.Flags, "--"+f.Name+"="+f.Value) {
 			c.addDifferencef("flag --%s=%s has a variable whose value is unknown; correct it in the values", f.Name, f.Value)
 		}
@@ -89,7 +90,7 @@ func (rp *replacement) compareWithController(name string) ControllerCheck {
 func (rp *replacement) checkServices(c *ControllerCheck) {
 	for n, old := range rp.Services {
 		c.Services = append(c.Services, ServiceCheck{Service: old.Name.String(), Type: old.Type, Addresses: old.Addresses})
-		// The values copy only the first Service.
+		// minato's Helm values are modeled on the first Service only.
 		if n > 0 {
 			c.addHintf("the values create no Service like %s; `minato migrate cluster --switch ingress` points it at minato too",
 				old.Name)
@@ -117,8 +118,8 @@ func (rp *replacement) checkServices(c *ControllerCheck) {
 	}
 }
 
-// nonstandardPorts describes the ports that forward to HTTP, HTTPS or a stream, but have a different number than in
-// minato's chart. It returns "" if there are none.
+// nonstandardPorts lists the HTTP, HTTPS, TCP and UDP ports whose numbers differ from those in minato's chart, as in
+// "8080 for 80". It returns "" if there are none.
 func (rp *replacement) nonstandardPorts(ports []installation.Port) string {
 	chartPortByTarget := map[int32]int32{rp.HTTPPort: 80, rp.HTTPSPort: 443}
 	for _, stream := range rp.proxyConfig().Streams {

@@ -23,9 +23,9 @@ type Cutover struct {
 
 // CutoverImpact lists the Ingresses that a Cutover would harm, as NAMESPACE/NAME.
 type CutoverImpact struct {
-	FailClosed []string // minato does not support their access protection
-	Lost       []string // only ingress-nginx serves them
-	Gained     []string // only minato serves them
+	FailClosed []string // would return 503, because minato does not support their access control
+	Lost       []string // served today, but not by minato
+	Gained     []string // not served today, but minato would expose them
 	// UnreadObjects names the objects that could not be read and are assumed to be fine.
 	UnreadObjects []string
 }
@@ -66,7 +66,8 @@ func CheckCutover(ctx context.Context, client kube.API, move Cutover) (impact Cu
 		}
 	}
 
-	// If the IngressClasses or these ConfigMaps were not read, a whole class could fail closed or be lost unnoticed.
+	// Fail if the IngressClasses or the classes' ConfigMaps could not be read. The result above could then miss that a
+	// whole class stops working.
 	var needed []model.ObjectName
 	for _, class := range move.Policy.TakenOverClasses() {
 		name, _ := move.Policy.ClassConfigMap(class)

@@ -10,8 +10,9 @@ import (
 	"minato/internal/model"
 )
 
-// CheckFiles is like Check, but reads manifests. If they contain alternatives, such as two Kustomize overlays, the
-// result lists the Ingresses of all of them, and the settings for the first one that has an Ingress or a controller.
+// CheckFiles is like Check, but reads manifests instead of a cluster. The manifests may have several roots, such as two
+// Kustomize overlays. The result then lists the Ingresses of all roots, but the Helm values of only the first root that
+// has an Ingress or a controller.
 func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPolicy) (Migration, error) {
 	sets, err := manifest.ReadMerged(in)
 	if err != nil {
@@ -27,7 +28,7 @@ func CheckFiles(ctx context.Context, in manifest.Input, policy model.IngressPoli
 			return Migration{}, err
 		}
 
-		// The first alternative that is not empty supplies the values. Later ones are only noted if theirs differ.
+		// The first root that is not empty supplies the Helm values. A later root that needs other values gets a note.
 		if i == 0 || merged.isEmpty() {
 			merged = m
 		} else if !m.isEmpty() && !reflect.DeepEqual(m.Values, merged.Values) {
@@ -68,7 +69,7 @@ func (m Migration) isEmpty() bool {
 	return len(m.Ingresses) == 0 && len(m.Controllers) == 0
 }
 
-// hasSameResult reports whether checks already has the same result, from any alternative. c must have no Root.
+// hasSameResult reports whether checks contains c, ignoring the field Root. c.Root must be empty.
 func hasSameResult(checks []IngressCheck, c IngressCheck) bool {
 	return slices.ContainsFunc(checks, func(other IngressCheck) bool {
 		other.Root = ""

@@ -27,7 +27,7 @@ type Migration struct {
 	Notes       []string          `json:"notes"`
 	NotRead     []string          `json:"notRead,omitempty"` // unreadable objects that are assumed to be fine
 	Errors      []string          `json:"errors,omitempty"`  // errors in manifests, whose objects were not checked
-	// OtherValues names the alternatives in the manifests that need different Values.
+	// OtherValues names the manifest roots, such as other Kustomize overlays, that need different Helm values.
 	OtherValues []string `json:"otherValues,omitempty"`
 }
 
@@ -35,12 +35,12 @@ type Migration struct {
 type IngressCheck struct {
 	Ingress  string   `json:"ingress"` // "namespace/name"
 	Class    string   `json:"class"`
-	Root     string   `json:"root,omitempty"`     // only if the manifests have alternatives
+	Root     string   `json:"root,omitempty"`     // its Kustomize overlay or other root, if there are several
 	Result   string   `json:"result"`             // Works, Differs or Closed
 	Problems []string `json:"problems,omitempty"` // differences, reasons for failing closed, and hints
 }
 
-// The values of IngressCheck.Result. A closed Ingress answers all requests for some of its paths with status 503.
+// The values of IngressCheck.Result. Closed means that the Ingress fails closed: some of its paths always return 503.
 const (
 	Works   = "works"
 	Differs = "differs"
@@ -49,7 +49,7 @@ const (
 
 var resultsBestToWorst = []string{Works, Differs, Closed}
 
-// addProblem records a problem, if it is not empty, and raises c.Result to result if that is worse.
+// addProblem adds a problem text, unless it is empty. It also sets c.Result to result if that is worse.
 func (c *IngressCheck) addProblem(result, problem string) {
 	if slices.Index(resultsBestToWorst, result) > slices.Index(resultsBestToWorst, c.Result) {
 		c.Result = result
@@ -92,7 +92,7 @@ func (m migrator) check(ctx context.Context) (Migration, error) {
 			return Migration{}, err
 		}
 		replacements = append(replacements, rp)
-		if len(c.Classes) > 0 && len(rp.snapshot.TakenOverConfigs) > 0 { // otherwise its class is minato's own
+		if len(c.Classes) > 0 && len(rp.snapshot.TakenOverConfigs) > 0 { // skip a controller with no class to take over
 			key := migration.Values.addClass(rp)
 			migration.Controllers = append(migration.Controllers, rp.compareWithController(key))
 		}
@@ -166,7 +166,7 @@ func (m migrator) checkIngress(i *model.Ingress, replacements []*replacement) In
 
 // addFindings adds the problems that the pods of a replacement would report for an Ingress.
 func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, rp *replacement) {
-	// An empty problem only sets the result.
+	// Start from Works. Later problems can only make the result worse.
 	c.addProblem(Works, "")
 	if rp.failsClosed(i) {
 		c.addProblem(Closed, "")
@@ -193,8 +193,8 @@ func (m migrator) addFindings(c *IngressCheck, i *model.Ingress, rp *replacement
 	}
 }
 
-// isAboutUnrenderedService reports whether f is about a missing Service that an unrendered part of the manifests may
-// create.
+// isAboutUnrenderedService reports whether f is about a missing Service that may come from manifests that could not be
+// rendered, such as a HelmRelease.
 func (m migrator) isAboutUnrenderedService(f model.Finding) bool {
 	if f.Code != model.BackendMissing || m.manifests == nil {
 		return false

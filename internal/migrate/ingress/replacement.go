@@ -51,7 +51,7 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 	switch {
 	// The user has named it with --take-over-configmap.
 	case userNamed:
-	case strings.Contains(c.Flags.Value("configmap"), "$"): // assuming "none" could drop access protection
+	case strings.Contains(c.Flags.Value("configmap"), "$"): // the ConfigMap is unknown, and may restrict access
 		rp.configMapUnreadReason = "flag --configmap has a variable whose value is unknown; " +
 			"name it with --take-over-configmap"
 	case c.Workload != "":
@@ -63,11 +63,11 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 		name = cmp.Or(rp.snapshot.TakenOverConfig(rp.mainClass()), &model.ProxyConfig{}).ConfigMap
 	}
 
-	// No workload of the controller was found, so its Service has to be assumed as well.
+	// If no Deployment or DaemonSet of ingress-nginx was found, its Service can only be guessed.
 	if c.Workload == "" {
 		m.AssumeService(c, name)
 	}
-	// "none" tells minato not to search for a ConfigMap. It is replaced below if there is one to use.
+	// The value "none" keeps minato from searching for a ConfigMap. The real name overwrites it below, if one is found.
 	if userNamed || (c.Workload != "" && rp.configMapUnreadReason == "") {
 		rp.config.ConfigMap = "none"
 	}
@@ -89,7 +89,7 @@ func (m migrator) planReplacement(ctx context.Context, c *installation.Controlle
 	if _, has := data[bodySizeKey]; !has {
 		rp.config.Defaults = []string{bodySizeKey + "=1m"}
 	}
-	// A controller without a class cannot be taken over, so plan with empty settings.
+	// minato takes over Ingresses by class, so it takes over no settings from a controller without a class.
 	if len(c.Classes) == 0 {
 		rp.config = ClassConfig{}
 	}

@@ -16,7 +16,7 @@ type backend struct {
 // pathKey identifies a host and path among the Ingresses of one namespace.
 type pathKey struct{ namespace, host, path string }
 
-// canarySplit is the canary of a path. The zero value means that the path has none.
+// canarySplit describes the canary Ingress that takes a share of a path's traffic. The zero value means no canary.
 type canarySplit struct {
 	ingress model.IngressName
 	canary  model.Canary
@@ -29,12 +29,13 @@ type backendPath struct {
 	split canarySplit
 }
 
-// findSharedBackends finds the Ingresses to which ingress-nginx applies the settings of other Ingresses. ingress-nginx
-// keeps canaries, session cookies and hashes per Service port, whereas minato keeps them per path.
+// findSharedBackends finds the Ingresses whose behaviour would change because they share a Service port. ingress-nginx
+// applies one canary, session cookie and hash setting to all paths that route to the port. minato applies each path's
+// own settings.
 func (rp *replacement) findSharedBackends() map[model.IngressName]model.Finding {
 	findings := map[model.IngressName]model.Finding{}
 	report := func(name model.IngressName, f model.Finding) {
-		if f.Text > findings[name].Text { // keeps the choice independent of map order
+		if f.Text > findings[name].Text { // of several findings, always keep the same one, whatever the map order
 			findings[name] = f
 		}
 	}
@@ -61,7 +62,7 @@ func (rp *replacement) findSharedBackends() map[model.IngressName]model.Finding 
 	return findings
 }
 
-// canarySplits returns the canaries that the proxy would use.
+// canarySplits returns the canary of each path that minato would take over from ingress-nginx.
 func (rp *replacement) canarySplits() map[pathKey]canarySplit {
 	splits := map[pathKey]canarySplit{}
 	for i := range rp.snapshot.Ingresses() {
@@ -99,8 +100,8 @@ func (rp *replacement) pathsByBackend(splits map[pathKey]canarySplit) map[backen
 	return uses
 }
 
-// haveSameSettings reports whether the paths of one backend agree about its canary, session cookie and hash. A path
-// without a session cookie agrees with any other.
+// haveSameSettings reports whether all paths to one backend have the same canary, session cookie and hash settings.
+// Having no session cookie does not count as a difference.
 func haveSameSettings(uses []backendPath) bool {
 	// Compare with a path that has a session cookie, if there is one.
 	withCookie := slices.IndexFunc(uses, func(u backendPath) bool { return u.Policy().Affinity != nil })

@@ -10,16 +10,16 @@ import (
 	"minato/internal/source"
 )
 
-// minatoUpFlags returns the `minato up` flags for one process that serves all classes. notes describe what the flags cannot
-// express, and steps are shell script lines that must run first.
+// minatoUpFlags returns the flags with which `minato up` serves all classes in one process. notes describe what the
+// flags cannot express, and steps are shell script lines that must run first.
 func minatoUpFlags(replacements []*replacement) (flags, notes, steps []string) {
 	var classes []string
 	flags, notes = []string{}, []string{}
 	shareHosts := false
-	// The first class gets the default Ingress Service, and with it the node's ports.
+	// `minato up` gives the node's ports 80 and 443 to the first --take-over-class, so the order matters.
 	replacements, sharedClass := moveHostPortClassFirst(replacements)
 	if sharedClass == "" && len(replacements) > 0 {
-		// minato's own class goes first, so that all other classes get their own addresses.
+		// No class can use the node's ports. Put minato's own class first, so that the others get their own addresses.
 		flags = append(flags, "--take-over-class="+source.DefaultIngressClass)
 	}
 
@@ -60,8 +60,8 @@ func minatoUpFlags(replacements []*replacement) (flags, notes, steps []string) {
 	return flags, slices.Compact(notes), steps
 }
 
-// moveHostPortClassFirst finds the first replacement that needs the node's ports and can share them, moves it to the
-// front, and returns its class. shared is empty if there is none.
+// moveHostPortClassFirst moves the first suitable controller with host ports to the front, and returns its class, or ""
+// if there is none. A controller is unsuitable if it uses the PROXY protocol or restricts the source ranges.
 func moveHostPortClassFirst(replacements []*replacement) (_ []*replacement, shared string) {
 	i := slices.IndexFunc(replacements, func(s *replacement) bool {
 		return s.usesHostPorts() && !s.proxyConfig().TrustedProxies.ProxyProtocol && len(s.sourceRanges()) == 0
@@ -79,8 +79,9 @@ func (rp *replacement) sourceRanges() []string {
 	return rp.Services[0].SourceRanges
 }
 
-// setupScriptLines returns the script lines for one class. They name its Service, warn about newly opened ports, and apply the
-// source ranges of ingress-nginx's Service. shared is true for the class that uses the default Ingress Service.
+// setupScriptLines returns the shell lines that prepare one class for `minato up`. They warn about ports that would be
+// newly opened, and apply the source ranges of ingress-nginx's Service. shared is true for the class that uses minato's
+// default Ingress Service.
 func (rp *replacement) setupScriptLines(c *model.ProxyConfig, shared bool) []string {
 	name := model.ClassService(c.Class)
 	if shared {

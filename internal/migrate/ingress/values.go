@@ -46,7 +46,7 @@ type ServiceValues struct {
 // ClassConfig holds the minato-agent flags for one class.
 type ClassConfig struct {
 	Class      string   `json:"take-over-class"`
-	ConfigMap  string   `json:"take-over-configmap,omitempty"` // empty: minato looks for it
+	ConfigMap  string   `json:"take-over-configmap,omitempty"` // if empty, minato searches for the ConfigMap
 	Flags      []string `json:"take-over-flag,omitempty"`
 	Defaults   []string `json:"take-over-default,omitempty"`
 	ShareHosts bool     `json:"share-hosts,omitempty"`
@@ -66,7 +66,8 @@ func flagsToKeep(c *installation.Controller) (flags []string) {
 		if f.Name == "maxmind-license-key" { // keep the secret out of values and reports, which get shared
 			f.Value = "hidden"
 		}
-		// After the cutover, the Ingress status shows the --publish-service, or else the Service named like the ConfigMap.
+		// Without --publish-service, minato publishes the Service that has the ConfigMap's name. So the flag is needed only
+		// if it names another Service.
 		selectsStatusService := f.Name == "publish-service" && f.Value != c.Flags.Value("configmap")
 		if f.Value != "" && (selectsStatusService || !nginx.IsProcessOnlyFlag(f.Name)) {
 			flags = append(flags, "--"+f.Name+"="+strings.Join(strings.Fields(f.Value), " "))
@@ -128,12 +129,12 @@ func (v *Values) addClass(rp *replacement) (key string) {
 	return key
 }
 
-// proxyConfig returns the proxy settings of the main class. The other classes have the same settings.
+// proxyConfig returns the HTTP proxy settings, which are the same for all classes of the controller.
 func (rp *replacement) proxyConfig() *model.ProxyConfig { return rp.snapshot.TakenOverConfigs[0] }
 
 func (rp *replacement) usesHostPorts() bool { return rp.HostNetwork || len(rp.HostPorts) > 0 }
 
-// isExposedToday reports whether clients can reach a stream today. minato must not open a port that is closed.
+// isExposedToday reports whether clients can reach a port from tcp-services or udp-services through ingress-nginx.
 func (rp *replacement) isExposedToday(stream model.Stream) bool {
 	reachesStream := func(p installation.Port) bool {
 		return p.Target == int32(stream.Port) && p.UDP == (stream.Protocol == model.UDP)
