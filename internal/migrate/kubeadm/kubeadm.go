@@ -65,7 +65,7 @@ func SetDisabled(text, addon string, disabled bool) (string, error) {
 		return text, err
 	}
 
-	body, hasBOM := strings.CutPrefix(text, "\ufeff") // the parser does not count the BOM as a column
+	body, hasBOM := strings.CutPrefix(text, "\ufeff") // the YAML parser's column numbers exclude the byte order mark
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(body), &document); err != nil {
 		return text, fmt.Errorf("read kubeadm's %s: %w", ConfigMapKey, err)
@@ -93,7 +93,6 @@ func setDisabledField(text string, root *yaml.Node, section, value string) strin
 	switch {
 	case key == nil && root.Style == yaml.FlowStyle: // no such section, in a JSON-like document
 		return insertEntry(text, root, fmt.Sprintf(`%q: {"disabled": %s}`, section, value))
-	// The section is missing.
 	case key == nil:
 		return insertEntry(text, root, section+": {"+entry+"}")
 	// The section is a bare key, such as "dns:".
@@ -139,7 +138,7 @@ func insertEntry(text string, mapping *yaml.Node, entry string) string {
 	return replaceAtNode(text, first, "", entry+"\n"+strings.Repeat(" ", first.Column-1))
 }
 
-// replaceAtNode replaces the first occurrence of old that is on the line of a node, at or after its column.
+// replaceAtNode replaces the first occurrence of old between the position of a YAML node and the end of that line.
 func replaceAtNode(text string, node *yaml.Node, old, replacement string) string {
 	lines := strings.SplitAfter(text, "\n")
 	if node.Line > len(lines) {
