@@ -49,8 +49,8 @@ func readConfig(fs *flag.FlagSet, cfg *agent.Config, file string) error {
 		return err
 	}
 
-	// Validate the take-over settings here only to add the position in the file to an error. The error's text starts with
-	// the flag's name. If that flag is not from the file, the caller reports the error.
+	// If an invalid take-over-* setting comes from the file, report it here with its position in the file. The error text
+	// starts with the flag's name. The caller validates again, and reports flags from the command line.
 	if err := cfg.ValidateTakeOver(); err != nil {
 		name, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), "--"), " ")
 		if s, ok := settingsByName[name]; ok {
@@ -67,8 +67,8 @@ func givenFlags(fs *flag.FlagSet) map[string]bool {
 	return given
 }
 
-// settingToFlagValue converts a setting from the file to its command-line form, joining lists with commas. A flag that implements
-// flag.Getter takes a single value. Any other flag has its own parser, which decides whether a list is valid.
+// settingToFlagValue converts a setting from the configuration file to the text that its flag expects. Lists are joined
+// with commas, except for flags that implement flag.Getter, which take only a single value.
 func settingToFlagValue(f *flag.Flag, s flagfile.Setting) (string, error) {
 	if f.Name == "take-over-flag" || f.Name == "take-over-default" { // their values may contain commas
 		return strings.Join(s.Values, "\n"), nil

@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string) error {
 
 	isEnabled := func(name string) bool { return fs.Lookup(name).Value.String() == "true" }
 
-	// These modes ignore the configuration file.
+	// The next three actions ignore the configuration file.
 	if isEnabled("version") {
 		_, err := fmt.Println(version.String("minato-agent"))
 		return err
@@ -253,7 +253,6 @@ func addIngressFlags(fs *flag.FlagSet, cfg *agent.Config) {
 // maxAffinityClients limits --affinity-clients, because the kernel preallocates 16 bytes for each client.
 const maxAffinityClients = 1 << 22
 
-// parsePositiveInt parses an integer from 1 to limit.
 func parsePositiveInt(s string, limit int) (int, error) {
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 1 || n > limit {
@@ -262,7 +261,6 @@ func parsePositiveInt(s string, limit int) (int, error) {
 	return n, nil
 }
 
-// portSetter returns a flag setter that parses a port number.
 func portSetter(into *uint16) func(string) error {
 	return func(s string) error {
 		n, err := parsePositiveInt(s, 1<<16-1)

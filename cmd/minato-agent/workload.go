@@ -71,7 +71,7 @@ var (
 func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error {
 	cfg.Log.Info("minato-agent starts", "version", version.Release, "workload", cmp.Or(cfg.Workload.Name, "agent"))
 
-	// isPod is false for the agent, which is not in the map. An empty list means that all flags are accepted.
+	// The default workload, "agent", is not in the map. An empty list means that the workload accepts all flags.
 	usedFlags, isPod := flagsByWorkload[cfg.Workload.Name]
 	var metricsAddrs []netip.Addr
 	fs.Visit(func(f *flag.Flag) {
@@ -81,7 +81,7 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 			cfg.Log.Warn("this setting has no effect in this workload", "setting", f.Name,
 				"workload", cmp.Or(cfg.Workload.Name, "agent"))
 		}
-		if f.Name == "metrics-address" { // only if given: the default suits the host network, not a pod
+		if f.Name == "metrics-address" { // a pod ignores the default, 127.0.0.1, which is meant for the agent
 			metricsAddrs = []netip.Addr{cfg.MetricsAddr}
 		}
 	})
@@ -96,7 +96,7 @@ func runWorkload(ctx context.Context, fs *flag.FlagSet, cfg agent.Config) error 
 	}
 
 	pod.MetricsAddrs = metricsAddrs
-	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // older manifests mount no writable directory
+	if pod.DNS != nil && givenFlags(fs)["state-dir"] { // only if given: older manifests mount no writable directory
 		pod.DNS.NamesFile = filepath.Join(cfg.StateDir, "names")
 	}
 	return workload.Run(ctx, pod)
