@@ -49,7 +49,7 @@ type check struct {
 var checks = []check{
 	{name: "kernel", isQuick: true, run: checkKernelVersion},
 	{name: "privileges", isQuick: true, run: checkPrivileges},
-	{name: "nf_tables", isQuick: true, run: checkServiceFeatures}, // a kernel upgrade can remove modules
+	{name: "nf_tables", isQuick: true, run: checkServiceFeatures}, // quick, because a kernel upgrade can remove modules
 	{name: "links", isQuick: true, run: checkNodeFeatures},
 	{name: "containerd", isQuick: true, run: checkContainerd},
 	{name: "cgroups", isQuick: true, run: checkCgroups},
@@ -84,7 +84,7 @@ func CheckKernel(ctx context.Context) error {
 	return FatalError(findings)
 }
 
-// runChecks performs the checks that include selects, and returns one finding for each.
+// runChecks runs each check for which include returns true, and returns one finding per check.
 func runChecks(ctx context.Context, sys System, opts Options, include func(check) bool) []Finding {
 	var findings []Finding
 	for _, c := range checks {

@@ -73,8 +73,8 @@ func describeMissing(missing []Feature) string {
 	return strings.Join(names, ", ") + ": " + missing[0].Err.Error()
 }
 
-// suggestFix returns advice on how to get the missing features. It suggests modprobe only for modules that are not
-// loaded and that the kernel may have been built with.
+// suggestFix returns advice on how to get the missing features: run modprobe, or use another kernel if this one was
+// built without the module.
 func suggestFix(s System, missing []Feature) string {
 	var modprobes, moduleOptions, unbuiltOptions, advice []string
 	config := readKernelConfig(s)

@@ -39,7 +39,6 @@ func InstanceFindings(ctx context.Context, socket string) (findings []Finding) {
 		return []Finding{{Check: "host", Level: Warn, Message: "cannot be checked: " + err.Error(), Fix: "see minato status"}}
 	}
 
-	// The problems come first in the joined list. They are failures; the rest are warnings.
 	for i, p := range append(status.Problems, status.Warnings...) {
 		f := Finding{Check: p.Part, Level: Warn, Message: p.Error, Fix: "fix the cause, then check minato status"}
 		if i < len(status.Problems) {

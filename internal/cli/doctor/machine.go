@@ -47,8 +47,8 @@ func checkKernelVersion(_ context.Context, s System, _ Options) (Finding, error)
 	return okFinding("Linux %s", release)
 }
 
-// checkPrivileges checks that root may change networks, mounts and cgroups. It reads the capability bounding set and
-// the cgroup mounts, which restrict root too, so the result is the same for every user.
+// checkPrivileges checks that root may change networks, mounts and cgroups, which a container can forbid. The check
+// itself does not need root: it only reads the capability bounding set and the cgroup mounts.
 func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 	const fixPrivileged = "in a container, start the container with --privileged (Compose: privileged: true)"
 	status, err := s.ReadFile("/proc/self/status")
@@ -72,8 +72,8 @@ func checkPrivileges(_ context.Context, s System, _ Options) (Finding, error) {
 		return Finding{}, err
 	}
 
-	// Find the read-only mounts. A tmpfs does not count: with cgroup v1, systemd mounts a read-only tmpfs above the
-	// hierarchies, which is harmless.
+	// Find the read-only mounts. Ignore tmpfs: with cgroup v1, /sys/fs/cgroup is a read-only tmpfs, but the cgroup mounts
+	// below it are writable.
 	readOnly := map[string]bool{}
 	for line := range strings.Lines(string(mounts)) {
 		if fields := strings.Fields(line); len(fields) > 3 {

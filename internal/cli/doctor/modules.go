@@ -25,15 +25,15 @@ type module struct {
 	impact             string // see Feature.Impact
 }
 
-// toFeature returns the module as a Feature, with err as the result of probing it.
 func (m module) toFeature(err error) Feature {
 	return Feature{Name: "module " + m.name, Module: m.name, KernelOption: m.kernelOption, Impact: m.impact, Err: err}
 }
 
 var nfTablesModule = module{name: "nf_tables", kernelOption: "NF_TABLES", chainType: "filter"}
 
-// netfilterModules lists the modules that minato's rules need, each with a rule that tests it. A module without a rule
-// provides a chain type, which the later modules in the list need.
+// netfilterModules lists the kernel modules that minato's nftables rules need. Most are tested by adding a rule.
+// nf_tables and nft_chain_nat have no testRule, and are tested by creating a "filter" or "nat" chain. Each of these two
+// comes before the modules whose test needs such a chain.
 func netfilterModules(f nfnl.Family) []module {
 	register := nfnl.R(0)
 	familyName := "ipv4"
@@ -48,7 +48,12 @@ func netfilterModules(f nfnl.Family) []module {
 		// nft_counter is part of nf_tables since Linux 5.17.
 		{name: "nft_counter", kernelOption: "NFT_COUNTER", chainType: "filter", testRule: []nfnl.Expr{nfnl.Counter()}},
 		{name: "nft_ct", kernelOption: "NFT_CT", chainType: "filter", testRule: []nfnl.Expr{nfnl.Ct(nfnl.CtState, register)}},
-		{name: "nft_numgen", kernelOption: "NFT_NUMGEN", chainType: "filter", testRule: []nfnl.Expr{nfnl.Random(2, register)}},
+		{
+			name:         "nft_numgen",
+			kernelOption: "NFT_NUMGEN",
+			chainType:    "filter",
+			testRule:     []nfnl.Expr{nfnl.Random(2, register)},
+		},
 		{
 			name:         "nft_reject_" + familyName,
 			kernelOption: "NFT_REJECT",
@@ -81,7 +86,7 @@ func netfilterModules(f nfnl.Family) []module {
 func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	for _, m := range netfilterModules(f) {
 		if m.name == "nft_numgen" && c.LacksExpr(f, m.testRule...) {
-			m.testRule = nfnl.HashedRandom(2, nfnl.R(0)) // nft_hash works as a substitute
+			m.testRule = nfnl.HashedRandom(2, nfnl.R(0)) // minato can use nft_hash instead, so test that
 		}
 
 		chain := nfnl.Chain{Family: f, Table: "doctor", Name: m.name, Type: m.chainType, Hook: nfnl.Input}
@@ -95,7 +100,7 @@ func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 		b.AddRule(nfnl.Rule{Family: f, Table: chain.Table, Chain: chain.Name, Exprs: m.testRule})
 		if err := c.Commit(b); err != nil {
 			missing = append(missing, m.toFeature(err))
-			if m.testRule == nil { // this module provides the chain type, so the later rules would fail too
+			if m.testRule == nil { // even an empty chain fails, so the remaining tests would fail too
 				return missing
 			}
 		}
@@ -111,8 +116,8 @@ func probeModules(c *nfnl.Conn, f nfnl.Family) (missing []Feature) {
 	return missing
 }
 
-// probeServiceRules installs every kind of Service rule, and returns the results along with any missing modules. If a
-// required module is missing, it returns only the modules.
+// probeServiceRules tests the kernel modules, and then installs every kind of Service rule. It returns the missing
+// modules and the results of the rule tests. If a required module is missing, it skips the rule tests.
 func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Feature) {
 	b := nfnl.NewBatch()
 	name := "rules for Services"
@@ -132,7 +137,7 @@ func probeServiceRules(c *nfnl.Conn, families []*rules.Family) (features []Featu
 		table.AddSampleClasses(b)
 	}
 
-	// A feature without an Impact is required, so the rules cannot work without it.
+	// Stop if a required module is missing. Only optional modules have an Impact.
 	if slices.ContainsFunc(features, func(f Feature) bool { return f.Impact == "" }) {
 		return features
 	}

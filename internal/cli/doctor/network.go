@@ -51,7 +51,7 @@ func checkAddressRanges(_ context.Context, s System, _ Options) (Finding, error)
 	switch {
 	case errors.As(err, &rangeErr) && rangeErr.RangesFixed: // the instance exists, so its ranges cannot change
 		return failFinding("take that interface down first", "%s is in use by %s", rangeErr.Range, rangeErr.UsedBy)
-	case len(preflight.Overlaps) > 0: // the instance's ranges hide some networks of the host
+	case len(preflight.Overlaps) > 0: // the instance's ranges make some of the host's networks unreachable
 		var overlaps []string
 		for _, f := range preflight.Overlaps {
 			overlaps = append(overlaps, f.Text)
@@ -65,7 +65,7 @@ func checkAddressRanges(_ context.Context, s System, _ Options) (Finding, error)
 	return okFinding("free, or used by this instance")
 }
 
-// checkFirewalls reports the host's firewalls. It warns about a firewall that only the user can open.
+// checkFirewalls reports the host's firewalls. It warns if minato cannot add its own exceptions to one of them.
 func checkFirewalls(_ context.Context, s System, _ Options) (Finding, error) {
 	preflight, err := s.InspectFirewall()
 	switch {
@@ -82,7 +82,8 @@ func checkFirewalls(_ context.Context, s System, _ Options) (Finding, error) {
 	return okFinding("none that drops forwarded packets")
 }
 
-// checkKubeletPort detects the kubelet of another cluster, even if that cluster has no firewall rules yet.
+// checkKubeletPort detects another Kubernetes cluster on this machine by its kubelet port, 10250. That works even
+// before the other cluster has written firewall rules.
 func checkKubeletPort(_ context.Context, s System, opts Options) (Finding, error) {
 	if !opts.HostIsNode || opts.Running {
 		return okFinding("owned by the cluster's nodes")
