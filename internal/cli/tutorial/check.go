@@ -110,7 +110,6 @@ func ShellJoin(words ...string) string {
 	return strings.Join(quoted, " ")
 }
 
-// kubectlCommand returns a shell command that runs kubectl in a namespace.
 func kubectlCommand(namespace string, args ...string) string {
 	return ShellJoin(append([]string{"kubectl", "-n", namespace}, args...)...)
 }

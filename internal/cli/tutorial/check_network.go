@@ -176,9 +176,8 @@ func (c dnsCheck) Describe(l Lang) string {
 	return l.Sprintf("the name %s has %d addresses", "名前 %s を引くとアドレスが %d 個", c.name, c.wantAddrs)
 }
 
-// digExitNoReply is dig's exit code when no server responds. For an unknown name, dig finally asks without a search
-// domain, and that query goes to an upstream server. It times out without internet access, which also counts as not
-// found.
+// digExitNoReply is dig's exit code when no server responds. It counts as "name not found", because the last query for
+// an unknown name goes to an upstream server, which times out without internet access.
 const digExitNoReply = 9
 
 func (c dnsCheck) Mismatch(l Lang, result CommandResult) string {

@@ -171,14 +171,13 @@ func (s Step) TextBeforeRun() string {
 // FullText returns all text of the step, including its expectations and outcome.
 func (s Step) FullText() string { return s.joinText() }
 
-// ResumeIndex returns the index of the step at which to continue. lastDone is the last finished step, or -1 if there is
-// none.
+// ResumeIndex returns the index of the step at which to continue. lastDone is the last finished step, or -1.
 //
-// Usually the next step follows. If the result of a finished step no longer holds, the lesson goes back to that step or
-// an earlier one. stillHolds checks a step's result; it is not called for steps without expectations.
+// Usually that is the step after lastDone. But the cluster may have changed since, so stillHolds rechecks the finished
+// steps, latest first, until one passes. The lesson resumes at the earliest step that failed. Steps without
+// expectations are not rechecked.
 func ResumeIndex(steps []Step, lastDone int, stillHolds func(Step) bool) int {
 	lastDone = min(lastDone, len(steps)-1)
-	// Walk backwards to the latest step whose result still holds. Each failed step on the way counts as not done.
 	for i := lastDone; i >= 0; i-- {
 		if len(steps[i].Expectations) == 0 {
 			continue
