@@ -18,7 +18,6 @@ const commandTimeout = 5 * time.Minute
 // errTimeout means that a command did not finish within commandTimeout.
 var errTimeout = fmt.Errorf("no result after %v", commandTimeout)
 
-// captureWithTimeout calls Host.Capture, limited to commandTimeout.
 func captureWithTimeout(ctx context.Context, host Host, command string) (tutorial.CommandResult, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, commandTimeout, errTimeout)
 	defer cancel()
@@ -72,9 +71,8 @@ func (g *Guide) runWithTimeout(ctx context.Context, line string) (int, error) {
 	return code, err
 }
 
-// reportTimeout tells the learner that a command timed out, and prints the step's first failing check. That check often
-// shows the cause, such as an image pull error. The result, ErrCheckFailed, ends the lesson, because the step's other
-// commands have not run.
+// reportTimeout tells the learner that a command timed out. It also prints the step's first failing check, which often
+// shows the cause, such as an image pull error. It returns ErrCheckFailed to end the lesson.
 func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 	g.printLine("The command was stopped after %v.", "コマンドが %v たっても終わらないので、止めました。", commandTimeout)
 
@@ -91,8 +89,8 @@ func (g *Guide) reportTimeout(ctx context.Context, s tutorial.Step) error {
 // createCommandPattern matches the kubectl commands that fail if their object already exists.
 var createCommandPattern = regexp.MustCompile(`^(kubectl -n \S+) (?:create|expose) `)
 
-// replaceIfExists rewrites a kubectl create or expose command to replace its object, if an earlier attempt at the step
-// has already created it. Otherwise it returns the original command, which is easier to read.
+// replaceIfExists turns a `kubectl create` or `kubectl expose` command into `kubectl replace` if the object already
+// exists, so that a step can be run twice. It returns any other command unchanged.
 func (g *Guide) replaceIfExists(ctx context.Context, line string) (string, error) {
 	match := createCommandPattern.FindStringSubmatch(line)
 	if match == nil {

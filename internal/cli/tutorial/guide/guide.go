@@ -157,7 +157,8 @@ func (g *Guide) printIntro(index int, s tutorial.Step) {
 	fmt.Fprintln(g.Out)
 }
 
-// printCommand prints a command for the learner to type. Unknown values appear as names in capitals.
+// printCommand prints a command for the learner to type. A placeholder without a value appears in capitals, as in
+// ADDRESS.
 func (g *Guide) printCommand(c tutorial.Command) {
 	for line := range strings.SplitSeq(tutorial.UppercasePlaceholders(c.Line), "\n") {
 		fmt.Fprintf(g.Out, "    %s\n", g.Colorize(StyleCommand, line))

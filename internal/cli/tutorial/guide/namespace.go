@@ -84,7 +84,7 @@ func (g *Guide) findResumeStep(ctx context.Context) (int, error) {
 		return 0, nil
 	}
 
-	// Go back if the results of finished steps no longer hold. The callback cannot return an error, so it sets err.
+	// Repeat finished steps whose checks no longer pass. The callback cannot return an error, so it sets err.
 	index := tutorial.ResumeIndex(g.Lesson.Steps, lastDone, func(s tutorial.Step) bool {
 		diff, checkErr := g.checkStep(ctx, s)
 		err = checkErr

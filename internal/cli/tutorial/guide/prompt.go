@@ -29,8 +29,8 @@ func (g *Guide) runOrAwaitCommands(ctx context.Context, s tutorial.Step) (stepAc
 		return actionRun, err
 	}
 
-	// The guide detects that the learner has run the commands elsewhere when the checks start to pass. That is impossible
-	// if they pass already.
+	// When failing checks start to pass, the learner must have run the commands in another terminal. If the checks pass
+	// from the start, the guide cannot tell.
 	canDetectRun := diff != nil
 	if canDetectRun {
 		g.printPrompt(g.Lang.Sprintf("Enter: run it here   s: skip   q: leave   (or type it in another terminal)",
